@@ -19,9 +19,9 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 		r    *authz.Request
 		want string
 	}{
-		"get only":   {allowGetSet(t), sampleRequest, "ns[default]-policy[allow-get]-rule[0]"},
+		"get only":   {allowGETPolicySet(t), sampleRequest, "ns[default]-policy[allow-get]-rule[0]"},
 		"many":       {numberedPolicySet(t, 10), sampleRequest, "ns[shop]-policy[p00009]-rule[0]"},
-		"everything": {allClausesSet(t), all, "all"},
+		"everything": {allClausesPolicySet(t), all, "all"},
 	} {
 		if d := c.set.Decide(c.r); d.Policy != c.want {
 			t.Errorf("%s: %+v\n%s", name, d, c.set.Explain(c.r))

@@ -13,9 +13,9 @@ import (
 
 // principalState is an [authz.FilterState] that contains only the client's
 // identity.
-type principalState string
+type principalFilterState string
 
-func (s principalState) FilterState(key string) (string, bool) {
+func (s principalFilterState) FilterState(key string) (string, bool) {
 	return string(s), key == authz.PeerPrincipal
 }
 
@@ -33,9 +33,9 @@ func (h *singleHeader) Header(name string, i int) (string, bool) {
 	return h.values[i], true
 }
 
-type claimsMetadata struct{ s *structpb.Struct }
+type claimsMetadata struct{ claims *structpb.Struct }
 
-func (c claimsMetadata) Metadata(authz.MetadataSource, string) *structpb.Struct { return c.s }
+func (c claimsMetadata) Metadata(authz.MetadataSource, string) *structpb.Struct { return c.claims }
 
 func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *authz.PolicySet {
 	tb.Helper()
@@ -48,7 +48,7 @@ func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *
 
 // allowGetSet returns the policy set that istiod sends for a policy that allows
 // only GET.
-func allowGetSet(tb testing.TB) *authz.PolicySet {
+func allowGETPolicySet(tb testing.TB) *authz.PolicySet {
 	return mustCompile(tb, authz.Allow, authz.Policy{
 		Name:        "ns[default]-policy[allow-get]-rule[0]",
 		Permissions: []authz.Clause{authz.And{authz.Or{&authz.Header{Name: ":method", Pattern: authz.Exact("GET")}}}},
@@ -78,7 +78,7 @@ func numberedPolicySet(tb testing.TB, n int) *authz.PolicySet {
 
 var sampleRequest = &authz.Request{
 	HTTP: true, Method: "GET", Path: "/service0/item?id=1", PathNormalized: true, Authority: "shop:8080",
-	FilterState:    principalState("spiffe://cluster.local/ns/shop/sa/client0"),
+	FilterState:    principalFilterState("spiffe://cluster.local/ns/shop/sa/client0"),
 	DirectRemoteIP: netip.MustParseAddr("10.1.2.3"), Destination: netip.MustParseAddrPort("10.96.0.7:8080"),
 }
 
@@ -92,7 +92,7 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 
 // allClausesSet returns a set with one clause of each kind. For
 // allClausesRequest, every clause has to be evaluated.
-func allClausesSet(tb testing.TB) *authz.PolicySet {
+func allClausesPolicySet(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {
 		tb.Fatal(err)
@@ -131,7 +131,7 @@ func allClausesRequest(tb testing.TB) *authz.Request {
 // TestDecideConcurrently verifies that many goroutines can use one set
 // concurrently. Run it with -race.
 func TestDecideConcurrently(t *testing.T) {
-	s, r := allClausesSet(t), allClausesRequest(t)
+	s, r := allClausesPolicySet(t), allClausesRequest(t)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -155,11 +155,11 @@ func BenchmarkDecide(b *testing.B) {
 		set *authz.PolicySet
 		r   *authz.Request
 	}{
-		"get-only":       {allowGetSet(b), sampleRequest},
+		"get-only":       {allowGETPolicySet(b), sampleRequest},
 		"policies-1":     {numberedPolicySet(b, 1), sampleRequest},
 		"policies-100":   {numberedPolicySet(b, 100), sampleRequest},
 		"policies-10000": {numberedPolicySet(b, 10_000), sampleRequest},
-		"everything":     {allClausesSet(b), allClausesRequest(b)},
+		"everything":     {allClausesPolicySet(b), allClausesRequest(b)},
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

@@ -11,7 +11,7 @@ import (
 // matchCertificate reports whether the peer's certificate satisfies c. A peer
 // without any known name may have a certificate without names or no certificate
 // at all, so [AnyName] matches such a peer only possibly.
-func (e *evaluation) matchCertificate(c *Certificate, r matchMode) bool {
+func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -22,7 +22,7 @@ func (e *evaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	var scratch [1]string
 	names := peer.namesOfKind(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.matchAppended(func(b []byte) []byte {
+		return e.matchAppendedText(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -65,52 +65,52 @@ func (p *Peer) namesOfKind(kind CertificateNames, scratch *[1]string) []string {
 // "*". As in Envoy, the comparison is case-insensitive, and an A-label
 // ("xn--...") cannot contain a wildcard.
 func hostMatchesDNSName(host, name string) bool {
-	if equalFold(name, host) {
+	if equalsLowercase(name, host) {
 		return true
 	}
 	label, domain, ok := strings.Cut(host, ".")
 	pattern, of, wild := strings.Cut(name, ".")
-	if !ok || !wild || !equalFold(of, domain) || len(pattern) >= 4 && equalFold(pattern[:4], "xn--") {
+	if !ok || !wild || !equalsLowercase(of, domain) || len(pattern) >= 4 && equalsLowercase(pattern[:4], "xn--") {
 		return false
 	}
 	head, tail, ok := strings.Cut(pattern, "*")
 	if !ok || strings.Contains(tail, "*") || len(head)+len(tail) > len(label) {
 		return false
 	}
-	return equalFold(head, label[:len(head)]) && equalFold(tail, label[len(label)-len(tail):])
+	return equalsLowercase(head, label[:len(head)]) && equalsLowercase(tail, label[len(label)-len(tail):])
 }
 
-func equalFold(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
+func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
 // matchAddressText reports whether the string form of an address or of the
 // destination port satisfies c. An unknown address matches only possibly. An
 // IPv4-mapped IPv6 address is tested as written, and for a possible match also
 // in its IPv4 form; see addressInRange.
-func (e *evaluation) matchAddressText(c *AddressText, r matchMode) bool {
+func (e *requestEvaluation) matchAddressText(c *AddressText, r matchMode) bool {
 	if also := e.alternateAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
-	return e.matchFormattedAddress(e.address(c.Of), c, r)
+	return e.matchFormattedAddress(e.requestAddress(c.Of), c, r)
 }
 
-func (e *evaluation) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchMode) bool {
+func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchMode) bool {
 	addr = addr.WithZone("")
 	if !addr.IsValid() {
 		return r == possibleMatch
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.matchAppended(func(b []byte) []byte { return strconv.AppendUint(b, uint64(port), 10) }, &c.Pattern, r)
+		return e.matchAppendedText(func(b []byte) []byte { return strconv.AppendUint(b, uint64(port), 10) }, &c.Pattern, r)
 	}
-	return e.matchAppended(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.matchAppended(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchAppendedText(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.matchAppendedText(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
 // matchAppended reports whether the bytes that appendText writes match p. It
 // uses a pooled buffer to avoid allocating a string.
-func (e *evaluation) matchAppended(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
-	buf := e.set.bufferPool.Get().(*[]byte)
-	defer e.set.bufferPool.Put(buf)
+func (e *requestEvaluation) matchAppendedText(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
+	buf := e.policySet.bufferPool.Get().(*[]byte)
+	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
 	*buf = b
 	// Skipping the copy is safe because match does not retain the string, and
@@ -118,7 +118,7 @@ func (e *evaluation) matchAppended(appendText func([]byte) []byte, p *Pattern, r
 	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), r)
 }
 
-func (e *evaluation) describeCertificate(c *Certificate) Reason {
+func (e *requestEvaluation) describeCertificate(c *Certificate) Reason {
 	kind := [...]string{AnyName: "", URINames: " URI names", DNSNames: " DNS names", Subject: " subject"}[c.Names]
 	x := Reason{Attribute: "TLS peer's certificate" + kind, Wanted: c.Pattern.String(), Got: "no TLS"}
 	switch {

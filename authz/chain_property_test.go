@@ -16,7 +16,7 @@ func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGen
 	t.Helper()
 	for seed := range iterationCount(rounds) {
 		w := largeSetGenerator{
-			generator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true},
+			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true},
 		}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -34,7 +34,7 @@ func (w largeSetGenerator) policies() []Policy {
 
 // optionalSet returns a random policy set with the given action, or nil in one
 // of three cases.
-func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
+func (w largeSetGenerator) policySetOrNil(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil
 	}
@@ -45,9 +45,9 @@ func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
 // CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run policies.
 func (w largeSetGenerator) chain() Chain {
 	c := Chain{
-		{Shadow: w.optionalSet(Deny), Provider: "p"}, {Enforced: w.optionalSet(Log)},
-		{Shadow: w.optionalSet(Deny), Enforced: w.optionalSet(Deny)},
-		{Shadow: w.optionalSet(Allow), Enforced: w.optionalSet(Allow)},
+		{Shadow: w.policySetOrNil(Deny), Provider: "p"}, {Enforced: w.policySetOrNil(Log)},
+		{Shadow: w.policySetOrNil(Deny), Enforced: w.policySetOrNil(Deny)},
+		{Shadow: w.policySetOrNil(Allow), Enforced: w.policySetOrNil(Allow)},
 	}
 	return c[w.IntN(2):]
 }

@@ -34,7 +34,7 @@ func Example() {
 	}
 	r := &authz.Request{
 		HTTP: true, Method: "GET", Path: "/products/7?full=1",
-		FilterState: principalState("spiffe://cluster.local/ns/shop/sa/web"),
+		FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	d := set.Decide(r)
 	fmt.Println(d.Allowed, d.Source.Namespace, d.Source.Name, d.Source.Rule)
@@ -131,7 +131,7 @@ func ExampleChain() {
 			Shadow: compileSet(authz.Allow, namedPolicy("products-only", under("/products"), web)),
 		},
 	}
-	r := &authz.Request{HTTP: true, Method: "GET", FilterState: principalState("spiffe://cluster.local/ns/shop/sa/web")}
+	r := &authz.Request{HTTP: true, Method: "GET", FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web")}
 	for _, r.Path = range []string{"/admin/users", "/account/7"} {
 		v := chain.Decide(r)
 		fmt.Println(r.Path, "allowed:", v.Allowed, "by", v.Policy)
@@ -196,7 +196,7 @@ func ExamplePolicySet_ExplainTop() {
 	set := compileSet(authz.Allow, policies...)
 	fmt.Print(set.ExplainTop(&authz.Request{
 		HTTP: true, Method: "POST", Path: "/team0042/x",
-		FilterState: principalState("spiffe://cluster.local/ns/team0042/sa/web"),
+		FilterState: principalFilterState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:
 	// denied by ALLOW set: no policy matched

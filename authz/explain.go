@@ -86,22 +86,22 @@ func (r Reason) String() string {
 
 // unmatchableDistance is the matchDistance penalty for a rule that can never
 // match. It exceeds the distance of any rule that some request can match.
-const unmatchableDistance = 1 << 20
+const unmatchableRulePenalty = 1 << 20
 
 // matchDistance returns the smallest number of clauses in reasons whose result
 // would have to change for the policy to match.
-func matchDistance(reasons []Reason) int {
+func clausesToChange(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
 			if n++; r.Attribute == "any" { // no request can match, so rank it last
-				n += unmatchableDistance
+				n += unmatchableRulePenalty
 			}
 			continue
 		}
 		least := math.MaxInt32
 		for _, alternative := range r.AnyOf {
-			least = min(least, matchDistance(alternative))
+			least = min(least, clausesToChange(alternative))
 		}
 		n += least
 	}
@@ -136,7 +136,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 		x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
 	}
 	x.Omitted = len(s.policies) - len(top)
-	x.Values = e.testedValues(s.policies, top)
+	x.Values = e.testedAttributeValues(s.policies, top)
 	return x
 }
 
@@ -144,7 +144,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 // ascending order. The argument first is the index of the first matching
 // policy, or len(policies) if none matches. The result nearest is the index of
 // the policy that was closest to matching, or -1 if a policy matched.
-func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) (top []int, nearest int) {
+func (e *requestEvaluation) selectTopPolicies(policies []compiledPolicy, first, n int) (top []int, nearest int) {
 	type rankedPolicy struct{ at, distance int }
 	ranked := make([]rankedPolicy, len(policies))
 	for i := range policies {
@@ -153,7 +153,7 @@ func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) 
 		case i == first:
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
-			ranked[i].distance = 1 + matchDistance(e.mismatchReasons(And{p.permissions, p.principals}, p.mode, true))
+			ranked[i].distance = 1 + clausesToChange(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
@@ -168,21 +168,21 @@ func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) 
 	return top, nearest
 }
 
-func (e *evaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
+func (e *requestEvaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
 		Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.resultReasons(whole, p.mode, true)
+		x.Reasons = e.reasonsForResult(whole, p.matchMode, true)
 	} else {
-		x.Reasons = e.mismatchReasons(whole, p.mode, true)
+		x.Reasons = e.mismatchReasons(whole, p.matchMode, true)
 	}
 	return x
 }
 
 // testedValues returns the value of each attribute that is tested by the
 // policies whose indexes are in selected. Each attribute is listed once.
-func (e *evaluation) testedValues(policies []compiledPolicy, selected []int) []Value {
+func (e *requestEvaluation) testedAttributeValues(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}
 	var walk func(Clause)
@@ -202,7 +202,7 @@ func (e *evaluation) testedValues(policies []compiledPolicy, selected []int) []V
 			walk(c.Clause)
 		case Always:
 		default:
-			if r := e.describeLeaf(c); !seen[r.Attribute] {
+			if r := e.describeLeafClause(c); !seen[r.Attribute] {
 				seen[r.Attribute] = true
 				all = append(all, Value{r.Attribute, r.Got})
 			}

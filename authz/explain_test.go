@@ -104,7 +104,7 @@ one of the following:
 - header c: expected "1", got absent`},
 	} {
 		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow,
-			policyWith("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
+			policyWithClauses("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
 		for _, line := range lines[2:] { // skip the decision and policy lines
 			got += "\n" + strings.TrimPrefix(line, "    ")
@@ -131,7 +131,7 @@ func TestNearestPolicy(t *testing.T) {
 		{"… or as many as its best alternative", Or{And{a, b}, And{c, d}}, a, 1},
 		{"what no request can match is furthest", &Not{Always{}}, And{a, b, c, d}, 1},
 	} {
-		s := mustCompileSet(Allow, policyWith("0", row.first), policyWith("1", row.second))
+		s := mustCompileSet(Allow, policyWithClauses("0", row.first), policyWithClauses("1", row.second))
 		if got := s.Explain(requestWithHeaders()).Nearest; got != row.want {
 			t.Errorf("%s: Explain says %d", row.name, got)
 		}
@@ -139,7 +139,7 @@ func TestNearestPolicy(t *testing.T) {
 			t.Errorf("%s: Why says %s", row.name, got)
 		}
 	}
-	if got := mustCompileSet(Allow, policyWith("p", a)).Explain(requestWithHeaders()).Nearest; got != 0 {
+	if got := mustCompileSet(Allow, policyWithClauses("p", a)).Explain(requestWithHeaders()).Nearest; got != 0 {
 		t.Errorf("the only policy: Explain says %d", got)
 	}
 }
@@ -148,8 +148,8 @@ func TestNearestPolicy(t *testing.T) {
 // then other matching policies, then the nearest ones, and that it lists them
 // in evaluation order.
 func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWith("p", headerIsOne("a"), headerIsOne("b")), policyWith("q", headerIsOne("c")),
-		policyWith("r", headerIsOne("d")), policyWith("s", headerIsOne("e")))
+	s := mustCompileSet(Allow, policyWithClauses("p", headerIsOne("a"), headerIsOne("b")), policyWithClauses("q", headerIsOne("c")),
+		policyWithClauses("r", headerIsOne("d")), policyWithClauses("s", headerIsOne("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -187,7 +187,7 @@ func TestExplanationValues(t *testing.T) {
 		Policy{
 			"p", []Clause{And{headerIsOne("a"), &Not{headerIsOne("b")}}, headerIsOne("a")}, []Clause{headerIsOne("c")},
 		},
-		policyWith("q", paths),
+		policyWithClauses("q", paths),
 	)
 	want := []Value{{"header a", `"1"`}, {"header b", "absent"}, {"header c", "absent"}, {"path", `"/"`}}
 	if got := s.Explain(requestWithHeaders("a")).Values; !reflect.DeepEqual(got, want) {
@@ -196,8 +196,8 @@ func TestExplanationValues(t *testing.T) {
 }
 
 func TestExplanationString(t *testing.T) {
-	p, q := policyWith("p", headerIsOne("a")), policyWith("q", headerIsOne("b"))
-	nameless, err := CompileOrdered([]Rule{{Deny, policyWith("", Always{})}})
+	p, q := policyWithClauses("p", headerIsOne("a")), policyWithClauses("q", headerIsOne("b"))
+	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,7 +231,7 @@ denied by DENY set: no policy matched
   an unnamed DENY policy matched`},
 		{Chain{
 			{Shadow: mustCompileSet(Deny), Provider: "opa"},
-			{Enforced: mustCompileSet(Deny, policyWith("all", Always{}))},
+			{Enforced: mustCompileSet(Deny, policyWithClauses("all", Always{}))},
 			{Shadow: mustCompileSet(Allow), Enforced: mustCompileSet(Allow)},
 		}.Explain(requestWithHeaders()), `
 denied by all

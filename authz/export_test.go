@@ -3,7 +3,7 @@ package authz
 // DropIndex removes all indexes from s, so that s is evaluated linearly from
 // then on.
 func DropIndex(s *PolicySet) {
-	s.index, s.attributes = nil, nil
+	s.index, s.indexedAttributes = nil, nil
 	for i := range s.policies {
 		s.policies[i].permissions, s.policies[i].principals = withoutIndex(s.policies[i].permissions),
 			withoutIndex(s.policies[i].principals)

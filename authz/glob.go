@@ -15,7 +15,7 @@ type glob struct {
 	literals []string
 	// gaps[i] is the minimum number of bytes between literals[i] and
 	// literals[i+1].
-	gaps []int
+	minGapLengths []int
 }
 
 // match reports whether v, which must not contain a newline, matches the glob.
@@ -26,28 +26,28 @@ func (g *glob) match(v string) bool {
 		return false
 	}
 	v = v[len(g.literals[0]):]
-	last := len(g.gaps)
+	last := len(g.minGapLengths)
 	if last == 0 {
 		return v == ""
 	}
 	for i := 1; i < last; i++ {
-		if len(v) < g.gaps[i-1] {
+		if len(v) < g.minGapLengths[i-1] {
 			return false
 		}
-		v = v[g.gaps[i-1]:]
+		v = v[g.minGapLengths[i-1]:]
 		at := strings.Index(v, g.literals[i])
 		if at < 0 {
 			return false
 		}
 		v = v[at+len(g.literals[i]):]
 	}
-	return len(v) >= g.gaps[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
+	return len(v) >= g.minGapLengths[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
 // maxGlobs limits the number of globs that the groups of one regular expression
 // may expand to. The expression that istiod generates for a service account
 // needs four.
-const maxGlobs = 8
+const maxGlobsPerRegex = 8
 
 // regexToGlobs converts the regular expression expr to a list of alternative
 // globs. It returns false if expr cannot be expressed as globs. Each character
@@ -60,7 +60,7 @@ func regexToGlobs(expr string) ([]glob, bool) {
 	if err != nil {
 		return nil, false
 	}
-	alternatives, ok := expandAlternatives(re)
+	alternatives, ok := expandRegexAlternatives(re)
 	if !ok {
 		return nil, false
 	}
@@ -81,7 +81,7 @@ type globToken struct {
 // expandAlternatives returns the alternative token sequences that are
 // equivalent to re. It returns false if re uses a construct that globs do not
 // support, or if it has more than maxGlobs alternatives.
-func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
+func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	switch re.Op {
 	case syntax.OpEmptyMatch:
 		return [][]globToken{nil}, true
@@ -100,15 +100,15 @@ func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 		}
 		return [][]globToken{{t}}, true
 	case syntax.OpCapture:
-		return expandAlternatives(re.Sub[0])
+		return expandRegexAlternatives(re.Sub[0])
 	case syntax.OpQuest:
-		with, ok := expandAlternatives(re.Sub[0])
-		return append(with, nil), ok && len(with) < maxGlobs
+		with, ok := expandRegexAlternatives(re.Sub[0])
+		return append(with, nil), ok && len(with) < maxGlobsPerRegex
 	case syntax.OpAlternate:
 		var all [][]globToken
 		for _, sub := range re.Sub {
-			some, ok := expandAlternatives(sub)
-			if all = append(all, some...); !ok || len(all) > maxGlobs {
+			some, ok := expandRegexAlternatives(sub)
+			if all = append(all, some...); !ok || len(all) > maxGlobsPerRegex {
 				return nil, false
 			}
 		}
@@ -116,11 +116,11 @@ func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	case syntax.OpConcat:
 		all := [][]globToken{nil}
 		for _, sub := range re.Sub {
-			tails, ok := expandAlternatives(sub)
-			if !ok || len(all)*len(tails) > maxGlobs {
+			tails, ok := expandRegexAlternatives(sub)
+			if !ok || len(all)*len(tails) > maxGlobsPerRegex {
 				return nil, false
 			}
-			all = crossProduct(all, tails)
+			all = concatTokenAlternatives(all, tails)
 		}
 		return all, true
 	}
@@ -145,7 +145,7 @@ func parseSimpleGlob(expr string) (glob, bool) {
 	return glob{literals, make([]int, len(literals)-1)}, true
 }
 
-func crossProduct(heads, tails [][]globToken) [][]globToken {
+func concatTokenAlternatives(heads, tails [][]globToken) [][]globToken {
 	var all [][]globToken
 	for _, head := range heads {
 		for _, tail := range tails {
@@ -167,9 +167,9 @@ func newGlob(tokens []globToken) glob {
 			g.literals[last] += t.literal
 			afterGap = afterGap && t.literal == ""
 		case afterGap:
-			g.gaps[last-1] += t.minLength
+			g.minGapLengths[last-1] += t.minLength
 		default:
-			g.literals, g.gaps = append(g.literals, ""), append(g.gaps, t.minLength)
+			g.literals, g.minGapLengths = append(g.literals, ""), append(g.minGapLengths, t.minLength)
 			afterGap = true
 		}
 	}

@@ -10,9 +10,9 @@ import (
 // [Headers] implementation may have to scan every request header to find one
 // line. Caches are pooled and reused across requests.
 type headerLineCache struct {
-	headers []repeatedHeader
-	values  []string // lines of all cached headers
-	joined  []byte   // joined values of all cached headers
+	headers      []repeatedHeader
+	values       []string // lines of all cached headers
+	joinedValues []byte   // joined values of all cached headers
 }
 
 // A repeatedHeader locates the lines of one header, and their comma-joined
@@ -26,9 +26,9 @@ type repeatedHeader struct {
 // repeatedHeaderLines returns the lines of the named repeated header, and the
 // comma-joined value that a backend sees if it reads them as one list. Both
 // results are valid until the evaluation is released.
-func (e *evaluation) repeatedHeaderLines(name string) (values []string, joined string) {
+func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, joined string) {
 	if e.headerLines == nil {
-		e.headerLines = e.set.lineCachePool.Get().(*headerLineCache)
+		e.headerLines = e.policySet.headerLineCachePool.Get().(*headerLineCache)
 	}
 	l := e.headerLines
 	for i := range l.headers {
@@ -36,7 +36,7 @@ func (e *evaluation) repeatedHeaderLines(name string) (values []string, joined s
 			return l.valuesOf(&l.headers[i])
 		}
 	}
-	h := repeatedHeader{name: name, valuesStart: len(l.values), joinedStart: len(l.joined)}
+	h := repeatedHeader{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
 	coalesced := OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
@@ -44,15 +44,15 @@ func (e *evaluation) repeatedHeaderLines(name string) (values []string, joined s
 			break
 		}
 		l.values = append(l.values, line)
-		l.joined = appendLine(l.joined, h.joinedStart, i, line, coalesced)
+		l.joinedValues = appendHeaderLine(l.joinedValues, h.joinedStart, i, line, coalesced)
 	}
-	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joined)
+	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joinedValues)
 	l.headers = append(l.headers, h)
 	return l.valuesOf(&h)
 }
 
 func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined string) {
-	b := l.joined[h.joinedStart:h.joinedEnd]
+	b := l.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
 	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
@@ -61,7 +61,7 @@ func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined s
 // appendLine appends line, the i-th line of a header, to the comma-joined value
 // that starts at b[from]. If oneLine is set, empty values and their commas are
 // omitted, as Envoy does for the headers listed by [OneLine].
-func appendLine(b []byte, from, i int, line string, oneLine bool) []byte {
+func appendHeaderLine(b []byte, from, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {
 		comma = len(b) > from && line != ""
@@ -74,18 +74,18 @@ func appendLine(b []byte, from, i int, line string, oneLine bool) []byte {
 
 // release ends the evaluation and returns its header buffers to the pool,
 // dropping their references to the request.
-func (e *evaluation) release() {
+func (e *requestEvaluation) release() {
 	if e.headerLines != nil {
-		e.headerLines.release(&e.set.lineCachePool)
+		e.headerLines.release(&e.policySet.headerLineCachePool)
 	}
 }
 
 func (l *headerLineCache) release(pool *sync.Pool) {
-	if cap(l.values) > maxPooledCapacity || cap(l.joined) > maxPooledCapacity {
+	if cap(l.values) > maxPooledBufferCapacity || cap(l.joinedValues) > maxPooledBufferCapacity {
 		return
 	}
 	clear(l.headers)
 	clear(l.values)
-	l.headers, l.values, l.joined = l.headers[:0], l.values[:0], l.joined[:0]
+	l.headers, l.values, l.joinedValues = l.headers[:0], l.values[:0], l.joinedValues[:0]
 	pool.Put(l)
 }

@@ -104,7 +104,7 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 	for name, clause := range map[string]Clause{
 		"And": And{get, admin}, "Or": long[:2], "an Or with an index": long, "Not": &Not{&Not{admin}},
 	} {
-		s := mustCompileSet(Deny, policyWith("p", clause))
+		s := mustCompileSet(Deny, policyWithClauses("p", clause))
 		s.KeepHostCase()
 		for host, want := range map[string]bool{"admin.example": false, "ADMIN.example": true} {
 			if got := s.Decide(&Request{HTTP: true, Method: "GET", Authority: host}).Allowed; got != want {
@@ -149,7 +149,7 @@ func TestUnknownPeerIdentity(t *testing.T) {
 			if got := s.Decide(r).Allowed; got != c.allowedUnknown {
 				t.Errorf("%v %s, %d policies: anybody allowed %v", c.action, s.Explain(r), n, got)
 			}
-			r.FilterState = mapState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
+			r.FilterState = mapFilterState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
 			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true,
 				Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
 				t.Errorf("%v: a client with an identity: %v, want %v", c.action, got, want)

@@ -19,14 +19,14 @@ const (
 )
 
 // An indexer builds all indexes of one policy set.
-type indexer struct {
-	minPolicies, minAlternatives int
+type policySetIndexer struct {
+	minPoliciesToIndex, minAlternativesToIndex int
 
-	extractor *keyExtractor
-	indexes   []*index
+	extractor *indexKeyExtractor
+	indexes   []*matchIndex
 	// conditions[i][j] lists the conditions that are necessary for member j of
 	// indexes[i] to match.
-	conditions [][][]condition
+	memberConditions [][][]indexCondition
 	// attributeSlots maps each of the extractor's attributes to its index in
 	// PolicySet.attributes, or to -1 if the attribute is not indexed.
 	attributeSlots []int8
@@ -36,15 +36,15 @@ type indexer struct {
 // minPolicies of them. It also builds an index for every Or that has at least
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
-	b := &indexer{minPolicies: minPolicies, minAlternatives: minAlternatives, extractor: newKeyExtractor()}
+	b := &policySetIndexer{minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, extractor: newIndexKeyExtractor()}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.indexOrs(p.permissions), b.indexOrs(p.principals)
+		p.permissions, p.principals = b.indexOrClauses(p.permissions), b.indexOrClauses(p.principals)
 	}
-	if len(s.policies) >= b.minPolicies {
-		s.index = &index{policies: s.policies}
+	if len(s.policies) >= b.minPoliciesToIndex {
+		s.index = &matchIndex{policies: s.policies}
 		whole := make(And, 2)
-		b.addIndex(s.index, len(s.policies), func(i int) []condition {
+		b.addIndex(s.index, len(s.policies), func(i int) []indexCondition {
 			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
 			return b.extractor.extractAnd(whole)
 		})
@@ -52,60 +52,60 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	if b.indexes == nil {
 		return
 	}
-	s.attributes = b.chooseAttributes()
+	s.indexedAttributes = b.chooseAttributes()
 	for i, x := range b.indexes {
-		b.build(x, b.conditions[i])
+		b.populateIndex(x, b.memberConditions[i])
 	}
 }
 
 // indexOrs replaces every large Or in c with an indexedOr and returns the
 // result. It modifies c in place, which is safe because the set owns its
 // clauses.
-func (b *indexer) indexOrs(c Clause) Clause {
+func (b *policySetIndexer) indexOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = b.indexOrs(c[i])
+			c[i] = b.indexOrClauses(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = b.indexOrs(c[i])
+			c[i] = b.indexOrClauses(c[i])
 		}
-		if len(c) >= b.minAlternatives {
-			x := &index{alternatives: c}
-			b.addIndex(x, len(c), func(i int) []condition { return b.extractor.extract(c[i]) })
+		if len(c) >= b.minAlternativesToIndex {
+			x := &matchIndex{alternatives: c}
+			b.addIndex(x, len(c), func(i int) []indexCondition { return b.extractor.extractConditions(c[i]) })
 			return &indexedOr{c, x}
 		}
 	case *Not:
-		c.Clause = b.indexOrs(c.Clause)
+		c.Clause = b.indexOrClauses(c.Clause)
 	}
 	return c
 }
 
-func (b *indexer) addIndex(x *index, n int, read func(i int) []condition) {
-	all := make([][]condition, n)
+func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []indexCondition) {
+	all := make([][]indexCondition, n)
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexes, b.conditions = append(b.indexes, x), append(b.conditions, all)
+	b.indexes, b.memberConditions = append(b.indexes, x), append(b.memberConditions, all)
 }
 
 // chooseAttributes returns the most frequently tested attributes, up to
 // maxAttributes, and records their indexes in b.attributeSlots.
-func (b *indexer) chooseAttributes() []attribute {
+func (b *policySetIndexer) chooseAttributes() []indexedAttribute {
 	order := make([]int, len(b.extractor.attributes))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.extractor.useCounts[j], b.extractor.useCounts[i])
+		return cmp.Compare(b.extractor.keysPerAttribute[j], b.extractor.keysPerAttribute[i])
 	})
 	b.attributeSlots = make([]int8, len(order))
 	for i := range b.attributeSlots {
 		b.attributeSlots[i] = -1
 	}
-	chosen := make([]attribute, 0, maxAttributes)
-	for _, i := range order[:min(len(order), maxAttributes)] {
+	chosen := make([]indexedAttribute, 0, maxIndexedAttributes)
+	for _, i := range order[:min(len(order), maxIndexedAttributes)] {
 		b.attributeSlots[i] = int8(len(chosen))
 		chosen = append(chosen, b.extractor.attributes[i])
 	}
@@ -113,9 +113,9 @@ func (b *indexer) chooseAttributes() []attribute {
 }
 
 // A candidate is an index member that is being assigned to a node.
-type candidate struct {
-	position       int32
-	usedConditions uint32 // bit mask of conditions already split on
+type indexCandidate struct {
+	position          int32
+	usedConditionMask uint32 // bit mask of conditions already split on
 }
 
 // An indexBuilder fills one index node by node, starting with the largest
@@ -124,37 +124,37 @@ type candidate struct {
 // twice as many entries as its members have clauses, however the members share
 // keys.
 type indexBuilder struct {
-	*index
-	attributeSlots []int8
-	conditions     [][]condition
-	keyCounts      []uint32 // two hashed rows; see counterIndexes
-	hashMask       uint32
-	keyBudget      int
-	pendingGroups  []pendingGroup // groups that still need splitting
-	memberArena    arena[int32]
+	*matchIndex
+	attributeSlots   []int8
+	memberConditions [][]indexCondition
+	keyCounts        []uint32 // two hashed rows; see counterIndexes
+	hashMask         uint32
+	keyBudget        int
+	pendingGroups    []unsplitMemberGroup // groups that still need splitting
+	memberArena      sliceArena[int32]
 }
 
 // A pendingGroup is a list of members that still has to be split. Several keys
 // can lead to the same list, which is then split only once.
-type pendingGroup struct {
+type unsplitMemberGroup struct {
 	entries    []indexEntry
-	candidates []candidate
+	candidates []indexCandidate
 }
 
-func (b *indexer) build(x *index, reads [][]condition) {
-	w := &indexBuilder{index: x, attributeSlots: b.attributeSlots, conditions: reads}
-	all := make([]candidate, len(reads))
+func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition) {
+	w := &indexBuilder{matchIndex: x, attributeSlots: b.attributeSlots, memberConditions: reads}
+	all := make([]indexCandidate, len(reads))
 	for i := range all {
 		all[i].position = int32(i)
 	}
 	keys := w.totalKeys(all)
-	w.keyCounts = make([]uint32, 2*countRowSize(keys))
+	w.keyCounts = make([]uint32, 2*keyCounterRowSize(keys))
 	w.keyBudget = keys + len(reads)
 	x.root = w.buildNode(all)
 	for len(w.pendingGroups) > 0 {
 		groups := w.pendingGroups
 		w.pendingGroups = nil
-		slices.SortStableFunc(groups, func(a, b pendingGroup) int {
+		slices.SortStableFunc(groups, func(a, b unsplitMemberGroup) int {
 			return cmp.Compare(len(b.candidates), len(a.candidates))
 		})
 		for _, g := range groups {
@@ -163,17 +163,17 @@ func (b *indexer) build(x *index, reads [][]condition) {
 			}
 			n := w.buildNode(g.candidates)
 			for _, e := range g.entries {
-				w.groups[^e].node, w.groups[^e].members = n, nil
+				w.memberGroups[^e].childNode, w.memberGroups[^e].memberPositions = n, nil
 			}
 		}
 	}
-	x.groups = slices.Clone(x.groups)
+	x.memberGroups = slices.Clone(x.memberGroups)
 }
 
-func (w *indexBuilder) totalKeys(candidates []candidate) int {
+func (w *indexBuilder) totalKeys(candidates []indexCandidate) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.conditions[c.position] {
+		for _, condition := range w.memberConditions[c.position] {
 			n += len(condition.keys)
 		}
 	}
@@ -183,77 +183,77 @@ func (w *indexBuilder) totalKeys(candidates []candidate) int {
 // countRowSize returns the number of counters per row for the given number of
 // keys. The result is a power of two that is large enough for few keys to share
 // a counter. It is capped, so collisions increase above half a million keys.
-func countRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
+func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
 // buildNode returns a node that partitions candidates. Each candidate is filed
 // under the condition whose most frequent key is rarest among the candidates.
 // For example, candidates that share a principal are filed by path, and
 // candidates that share a path are filed by principal.
-func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
+func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 	w.countKeys(candidates)
 	n := &indexNode{}
 	chosen := make([]int8, len(candidates))
-	sizes := map[tableID]int{}
+	sizes := map[lookupTableID]int{}
 	for i, c := range candidates {
 		chosen[i] = w.rarestCondition(c)
 		if chosen[i] < 0 {
 			n.unindexedMembers = append(n.unindexedMembers, c.position)
 			continue
 		}
-		candidates[i].usedConditions |= 1 << chosen[i]
-		for _, k := range w.conditions[c.position][chosen[i]].keys {
+		candidates[i].usedConditionMask |= 1 << chosen[i]
+		for _, k := range w.memberConditions[c.position][chosen[i]].keys {
 			sizes[w.tableIDOf(&k)]++
 		}
 	}
 	n.unindexedMembers = slices.Clone(n.unindexedMembers)
 
-	tables := make(map[tableID]*lookupTable, len(sizes))
-	keys := make(map[tableID]map[string]indexEntry, len(sizes))
+	tables := make(map[lookupTableID]*indexLookupTable, len(sizes))
+	keys := make(map[lookupTableID]map[string]indexEntry, len(sizes))
 	for id, size := range sizes {
-		tables[id], keys[id] = &lookupTable{attribute: id.attribute, test: id.test, firstMember: -1},
+		tables[id], keys[id] = &indexLookupTable{attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, firstMemberPosition: -1},
 			make(map[string]indexEntry, size)
 	}
-	firstGroup := len(w.groups)
+	firstGroup := len(w.memberGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.conditions[c.position][chosen[i]].keys {
+		for _, k := range w.memberConditions[c.position][chosen[i]].keys {
 			id := w.tableIDOf(&k)
-			if t := tables[id]; t.firstMember < 0 {
-				t.firstMember = c.position
+			if t := tables[id]; t.firstMemberPosition < 0 {
+				t.firstMemberPosition = c.position
 			}
 			w.insertMember(keys[id], k.value, c.position)
 			w.keyBudget--
 		}
 	}
-	w.finishGroups(firstGroup, candidates)
-	n.tables = make([]lookupTable, 0, len(tables))
+	w.compactAndQueueGroups(firstGroup, candidates)
+	n.tables = make([]indexLookupTable, 0, len(tables))
 	for id, t := range tables {
 		t.setKeys(keys[id])
 		n.tables = append(n.tables, *t)
 	}
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
-	slices.SortFunc(n.tables, func(a, b lookupTable) int {
-		return cmp.Or(cmp.Compare(a.firstMember, b.firstMember), cmp.Compare(a.attribute, b.attribute),
-			cmp.Compare(a.test, b.test))
+	slices.SortFunc(n.tables, func(a, b indexLookupTable) int {
+		return cmp.Or(cmp.Compare(a.firstMemberPosition, b.firstMemberPosition), cmp.Compare(a.attributeIndex, b.attributeIndex),
+			cmp.Compare(a.keyMatchKind, b.keyMatchKind))
 	})
 	return n
 }
 
 // countKeys resets w.keyCounts and counts the keys of all conditions that the
 // candidates have not been split on yet.
-func (w *indexBuilder) countKeys(candidates []candidate) {
-	w.hashMask = uint32(countRowSize(w.totalKeys(candidates))) - 1
+func (w *indexBuilder) countKeys(candidates []indexCandidate) {
+	w.hashMask = uint32(keyCounterRowSize(w.totalKeys(candidates))) - 1
 	clear(w.keyCounts[:2*(w.hashMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.conditions[c.position] {
-			if c.usedConditions&(1<<i) != 0 {
+		for i, condition := range w.memberConditions[c.position] {
+			if c.usedConditionMask&(1<<i) != 0 {
 				continue
 			}
 			for j := range condition.keys {
-				one, two := w.counterIndexes(condition.keys[j].hash)
+				one, two := w.keyCounterIndexes(condition.keys[j].hash)
 				w.keyCounts[one]++
 				w.keyCounts[two]++
 			}
@@ -264,18 +264,18 @@ func (w *indexBuilder) countKeys(candidates []candidate) {
 // counterIndexes returns the two counters for a key with the given hash, one in
 // each row of w.keyCounts. Other keys may share either counter. It is unlikely
 // that a frequent key shares both and so makes a rare key appear frequent.
-func (w *indexBuilder) counterIndexes(hash uint32) (one, two uint32) {
+func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.hashMask, w.hashMask + 1 + (hash*golden>>8)&w.hashMask
 }
 
 // rarestCondition returns the index of the condition under which c should be
 // filed, or -1 if c has no usable condition left.
-func (w *indexBuilder) rarestCondition(c candidate) int8 {
+func (w *indexBuilder) rarestCondition(c indexCandidate) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.conditions[c.position]
+	conditions := w.memberConditions[c.position]
 	for i := range conditions {
-		if c.usedConditions&(1<<i) != 0 {
+		if c.usedConditionMask&(1<<i) != 0 {
 			continue
 		}
 		most, ok := w.maxKeyFrequency(conditions[i].keys)
@@ -288,7 +288,7 @@ func (w *indexBuilder) rarestCondition(c candidate) int8 {
 			const few = maxLinearGroupSize / 2
 			a, b := conditions[i].keys, conditions[best].keys
 			if cmp.Or(
-				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(firstKeyTest(a), firstKeyTest(b)),
+				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(firstKeyMatchKind(a), firstKeyMatchKind(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
 			) >= 0 {
 				continue
@@ -299,11 +299,11 @@ func (w *indexBuilder) rarestCondition(c candidate) int8 {
 	return int8(best)
 }
 
-func firstKeyTest(keys []indexKey) keyTest {
+func firstKeyMatchKind(keys []indexKey) keyMatchKind {
 	if len(keys) == 0 {
 		return keyExact
 	}
-	return keys[0].test
+	return keys[0].matchKind
 }
 
 // maxKeyFrequency returns the estimated number of candidates that share the
@@ -311,75 +311,75 @@ func firstKeyTest(keys []indexKey) keyTest {
 // that is not indexed.
 func (w *indexBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.attributeSlots[keys[i].attribute] < 0 {
+		if w.attributeSlots[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
-		one, two := w.counterIndexes(keys[i].hash)
+		one, two := w.keyCounterIndexes(keys[i].hash)
 		most = max(most, min(w.keyCounts[one], w.keyCounts[two]))
 	}
 	return most, true
 }
 
-type tableID struct {
-	attribute uint8
-	test      keyTest
+type lookupTableID struct {
+	attributeIndex uint8
+	keyMatchKind   keyMatchKind
 }
 
-func (w *indexBuilder) tableIDOf(k *indexKey) tableID {
-	return tableID{uint8(w.attributeSlots[k.attribute]), k.test}
+func (w *indexBuilder) tableIDOf(k *indexKey) lookupTableID {
+	return lookupTableID{uint8(w.attributeSlots[k.attributeIndex]), k.matchKind}
 }
 
 // insertMember adds the member at position at to the entry keys[text]. Members
 // must be inserted in ascending order.
-func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, at int32) {
+func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
-		keys[text] = indexEntry(at)
+		keys[text] = indexEntry(position)
 	case to < 0:
 		// A member may have the same key twice.
-		if g := &w.groups[^to]; g.members[len(g.members)-1] != at {
-			g.members = append(g.members, at)
+		if g := &w.memberGroups[^to]; g.memberPositions[len(g.memberPositions)-1] != position {
+			g.memberPositions = append(g.memberPositions, position)
 		}
-	case to != indexEntry(at):
-		w.groups = append(w.groups, memberGroup{int32(to), []int32{int32(to), at}, nil})
-		keys[text] = ^indexEntry(len(w.groups) - 1)
+	case to != indexEntry(position):
+		w.memberGroups = append(w.memberGroups, indexMemberGroup{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^indexEntry(len(w.memberGroups) - 1)
 	}
 }
 
 // finishGroups compacts the member lists of w.groups[from:] and queues the
 // large groups for splitting. Groups with identical members are queued
 // together.
-func (w *indexBuilder) finishGroups(from int, candidates []candidate) {
+func (w *indexBuilder) compactAndQueueGroups(from int, candidates []indexCandidate) {
 	same := map[string]int{} // member list to index in pendingGroups
-	for i := from; i < len(w.groups); i++ {
-		g := &w.groups[i]
-		packed := w.memberArena.alloc(len(g.members))
-		copy(packed, g.members)
-		g.members = packed
+	for i := from; i < len(w.memberGroups); i++ {
+		g := &w.memberGroups[i]
+		packed := w.memberArena.alloc(len(g.memberPositions))
+		copy(packed, g.memberPositions)
+		g.memberPositions = packed
 		if len(packed) <= maxLinearGroupSize {
 			continue
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
-		if at, ok := same[name]; ok {
-			p := &w.pendingGroups[at]
+		if position, ok := same[name]; ok {
+			p := &w.pendingGroups[position]
 			p.entries = append(p.entries, ^indexEntry(i))
-			g.members = w.groups[^p.entries[0]].members
+			g.memberPositions = w.memberGroups[^p.entries[0]].memberPositions
 			continue
 		}
 		same[name] = len(w.pendingGroups)
 		w.pendingGroups = append(w.pendingGroups,
-			pendingGroup{[]indexEntry{^indexEntry(i)}, candidatesAt(candidates, packed)})
+			unsplitMemberGroup{[]indexEntry{^indexEntry(i)}, candidatesAtPositions(candidates, packed)})
 	}
 }
 
 // candidatesAt returns the candidates that have the given positions. Both
 // slices must be sorted by position.
-func candidatesAt(candidates []candidate, positions []int32) []candidate {
-	some := make([]candidate, 0, len(positions))
-	for _, at := range positions {
-		i, _ := slices.BinarySearchFunc(candidates, at, func(c candidate, at int32) int {
-			return cmp.Compare(c.position, at)
+func candidatesAtPositions(candidates []indexCandidate, positions []int32) []indexCandidate {
+	some := make([]indexCandidate, 0, len(positions))
+	for _, position := range positions {
+		i, _ := slices.BinarySearchFunc(candidates, position, func(c indexCandidate, position int32) int {
+			return cmp.Compare(c.position, position)
 		})
 		some = append(some, candidates[i])
 	}
@@ -388,19 +388,19 @@ func candidatesAt(candidates []candidate, positions []int32) []candidate {
 
 // setKeys stores keys in the lookup structure that suits the table's kind of
 // test.
-func (t *lookupTable) setKeys(keys map[string]indexEntry) {
-	switch t.test {
+func (t *indexLookupTable) setKeys(keys map[string]indexEntry) {
+	switch t.keyMatchKind {
 	case keyExact, keyExactFold:
-		t.exact = keys
+		t.exactKeys = keys
 		for text := range keys {
 			t.maxKeyLength = max(t.maxKeyLength, len(text))
 		}
 	case keyPrefix, keyPrefixFold:
-		t.prefixes = newPrefixTable(keys, t.test == keyPrefixFold, false)
+		t.prefixes = newPrefixTable(keys, t.keyMatchKind == keyPrefixFold, false)
 	case keySuffix, keySuffixFold:
-		t.prefixes = newPrefixTable(keys, t.test == keySuffixFold, true)
+		t.prefixes = newPrefixTable(keys, t.keyMatchKind == keySuffixFold, true)
 	case keyCIDR:
-		t.ranges = newCIDRTable(keys)
+		t.cidrRanges = newCIDRTable(keys)
 	case keyPort:
 		t.ports = make(map[uint16]indexEntry, len(keys))
 		for text, to := range keys {

@@ -12,7 +12,7 @@ import (
 func numberedPolicies(n int, clause func(i int) Clause) []Policy {
 	var all []Policy
 	for i := range n {
-		all = append(all, policyWith(fmt.Sprintf("%03d", i), clause(i)))
+		all = append(all, policyWithClauses(fmt.Sprintf("%03d", i), clause(i)))
 	}
 	return all
 }
@@ -74,7 +74,7 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
 		var got []string
 		for _, table := range s.index.root.tables {
-			got = append(got, fmt.Sprint(s.attributes[table.attribute].name, " from ", table.firstMember))
+			got = append(got, fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.firstMemberPosition))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
@@ -98,8 +98,8 @@ func TestLargeGroupsAreSplit(t *testing.T) {
 			return And{tried, headerIs("a", a), headerIs("b", i%size)}
 		})...)
 		r := &countingAttributes{mapHeaders: mapHeaders{"a": {"0"}, "b": {"3"}}}
-		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.stateReads != want {
-			t.Errorf("of a group of %d, %d are tried, want %d", size, r.stateReads, want)
+		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.filterStateReads != want {
+			t.Errorf("of a group of %d, %d are tried, want %d", size, r.filterStateReads, want)
 		}
 	}
 }
@@ -121,16 +121,16 @@ func TestIndexSizeIsBounded(t *testing.T) {
 		return all
 	})...).index
 	entries, nodes := 0, map[*indexNode]bool{x.root: true}
-	for _, g := range x.groups {
-		entries += len(g.members)
-		if g.node != nil {
-			nodes[g.node] = true
+	for _, g := range x.memberGroups {
+		entries += len(g.memberPositions)
+		if g.childNode != nil {
+			nodes[g.childNode] = true
 		}
 	}
 	for n := range nodes {
 		entries += len(n.unindexedMembers)
 		for _, table := range n.tables {
-			entries += len(table.exact)
+			entries += len(table.exactKeys)
 		}
 	}
 	if clauses := policies * headers * values; entries > 2*clauses || len(nodes) == 1 {
@@ -141,10 +141,10 @@ func TestIndexSizeIsBounded(t *testing.T) {
 // TestMostFrequentAttributesAreIndexed verifies that the most frequently tested
 // attributes are indexed if there are more than maxAttributes.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
-	s := mustCompileSet(Allow, numberedPolicies(maxAttributes+2, func(i int) Clause {
-		return headerIs(fmt.Sprint(min(i, maxAttributes)), i)
+	s := mustCompileSet(Allow, numberedPolicies(maxIndexedAttributes+2, func(i int) Clause {
+		return headerIs(fmt.Sprint(min(i, maxIndexedAttributes)), i)
 	})...)
-	if !slices.ContainsFunc(s.attributes, func(a attribute) bool { return a.name == fmt.Sprint(maxAttributes) }) {
+	if !slices.ContainsFunc(s.indexedAttributes, func(a indexedAttribute) bool { return a.name == fmt.Sprint(maxIndexedAttributes) }) {
 		t.Error("the one header that two policies ask about is not looked up")
 	}
 }
@@ -155,8 +155,8 @@ func TestAttributesAreFetchedOnce(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(6, func(i int) Clause {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}
 	})...)
-	r := &countingAttributes{mapState: mapState{"k": "other"}}
-	if s.Decide(&Request{FilterState: r}); r.stateReads != 1 {
-		t.Errorf("it is fetched %d times", r.stateReads)
+	r := &countingAttributes{mapFilterState: mapFilterState{"k": "other"}}
+	if s.Decide(&Request{FilterState: r}); r.filterStateReads != 1 {
+		t.Errorf("it is fetched %d times", r.filterStateReads)
 	}
 }

@@ -9,16 +9,16 @@ import (
 // some value of the attribute must pass the test against the key's value. An
 // example is "the path has the prefix /api/".
 type indexKey struct {
-	value     string
-	hash      uint32 // hash of the other fields
-	attribute uint16
-	test      keyTest
+	value          string
+	hash           uint32 // hash of the other fields
+	attributeIndex uint16
+	matchKind      keyMatchKind
 }
 
-type keyTest uint8
+type keyMatchKind uint8
 
 const (
-	keyExact keyTest = iota
+	keyExact keyMatchKind = iota
 	keyExactFold
 	keyPrefix
 	keyPrefixFold
@@ -31,9 +31,9 @@ const (
 // A condition is a list of keys extracted from a clause. A request that matches
 // the clause has at least one of the keys. A condition without keys means that
 // the clause never matches.
-type condition struct {
-	keys      []indexKey
-	attribute int32 // common to all keys, or mixedAttributes
+type indexCondition struct {
+	keys           []indexKey
+	attributeIndex int32 // common to all keys, or mixedAttributes
 }
 
 const mixedAttributes = -1
@@ -42,16 +42,16 @@ const mixedAttributes = -1
 // because an And of Ors can be arbitrarily long. Thirty-two conditions fit in
 // the bit mask of a candidate. istiod generates at most one condition per field
 // of a rule.
-const maxConditions = 32
+const maxConditionsPerClause = 32
 
 // A keyExtractor extracts index conditions from clauses. It allocates keys and
 // conditions from two arenas, which are discarded once the index is built.
-type keyExtractor struct {
-	attributes       []attribute
+type indexKeyExtractor struct {
+	attributes       []indexedAttribute
 	attributeIndexes map[attributeID]uint16
-	useCounts        []int // number of keys for each attribute
-	keys             arena[indexKey]
-	conditions       arena[condition]
+	keysPerAttribute []int // number of keys for each attribute
+	keyArena         sliceArena[indexKey]
+	conditionArena   sliceArena[indexCondition]
 }
 
 // An attributeID is a comparable value that uniquely identifies an attribute.
@@ -61,14 +61,14 @@ type attributeID struct {
 	name    string
 }
 
-func newKeyExtractor() *keyExtractor {
-	return &keyExtractor{attributeIndexes: map[attributeID]uint16{}}
+func newIndexKeyExtractor() *indexKeyExtractor {
+	return &indexKeyExtractor{attributeIndexes: map[attributeID]uint16{}}
 }
 
 // An arena allocates small slices from larger chunks.
-type arena[T any] struct{ free []T }
+type sliceArena[T any] struct{ free []T }
 
-func (a *arena[T]) alloc(n int) []T {
+func (a *sliceArena[T]) alloc(n int) []T {
 	const chunk = 512
 	if n > len(a.free) {
 		if n >= chunk/4 {
@@ -81,20 +81,20 @@ func (a *arena[T]) alloc(n int) []T {
 	return s
 }
 
-func (x *keyExtractor) singleCondition(keys []indexKey) []condition {
-	c := x.conditions.alloc(1)
+func (x *indexKeyExtractor) singleCondition(keys []indexKey) []indexCondition {
+	c := x.conditionArena.alloc(1)
 	c[0] = newCondition(keys)
 	return c
 }
 
-func newCondition(keys []indexKey) condition {
+func newCondition(keys []indexKey) indexCondition {
 	attr := int32(mixedAttributes)
 	for i := range keys {
-		if attr = int32(keys[i].attribute); attr != int32(keys[0].attribute) {
-			return condition{keys, mixedAttributes}
+		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
+			return indexCondition{keys, mixedAttributes}
 		}
 	}
-	return condition{keys, attr}
+	return indexCondition{keys, attr}
 }
 
 // extract returns conditions that are each necessary for c to match, in either
@@ -105,14 +105,14 @@ func newCondition(keys []indexKey) condition {
 // returns all values that can satisfy a clause in the given mode. Clauses under
 // a Not yield no conditions, because an index cannot look up the fact that a
 // value does not match.
-func (x *keyExtractor) extract(c Clause) []condition {
+func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	switch c := c.(type) {
 	case And:
 		return x.extractAnd(c)
 	case Or:
-		return x.extractOr(len(c), func(i int) []condition { return x.extract(c[i]) })
+		return x.extractOr(len(c), func(i int) []indexCondition { return x.extractConditions(c[i]) })
 	case *indexedOr:
-		return x.extract(c.Or)
+		return x.extractConditions(c.Or)
 	case *Header:
 		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
 			// With MissingIsEmpty, an absent header can match but has no value
@@ -124,56 +124,56 @@ func (x *keyExtractor) extract(c Clause) []condition {
 			name = ":authority"
 		}
 		if c.foldedPattern != nil { // its keys are necessary in both modes
-			return x.extractPattern(attribute{kind: attrHeader, name: name}, c.foldedPattern)
+			return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, c.foldedPattern)
 		}
-		return x.extractPattern(attribute{kind: attrHeader, name: name}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.extractPattern(attribute{kind: attrPath}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
 		return x.extractTemplate(&c.Template)
 	case *ServerName:
-		return x.extractPattern(attribute{kind: attrServerName}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:
-		return x.extractPattern(attribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
 	case *Authenticated:
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.extractPattern(attribute{kind: attrPeerName}, c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPeerName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.extractPattern(attribute{kind: attrPeerName}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPeerName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
 		return x.extractValueTest(c, c.Value, true)
 	case *IP:
-		return x.keyCondition(attribute{kind: attrAddress, address: c.Of}, keyCIDR, encodeCIDR(c.Range))
+		return x.singleKeyCondition(indexedAttribute{kind: attrAddress, address: c.Of}, keyCIDR, encodeCIDR(c.Range))
 	case *DestinationPort:
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
 		}
-		return x.keyCondition(attribute{kind: attrPort}, keyPort, string([]byte{byte(c.From >> 8), byte(c.From)}))
+		return x.singleKeyCondition(indexedAttribute{kind: attrPort}, keyPort, string([]byte{byte(c.From >> 8), byte(c.From)}))
 	}
 	return nil
 }
 
 // extractAnd returns the conditions for an And of parts. A condition that is
 // necessary for any part is necessary for the whole.
-func (x *keyExtractor) extractAnd(parts []Clause) []condition {
-	var all []condition
+func (x *indexKeyExtractor) extractAnd(parts []Clause) []indexCondition {
+	var all []indexCondition
 	for _, part := range parts {
-		some := x.extract(part)
+		some := x.extractConditions(part)
 		if all == nil {
 			all = some
 		} else if len(some) > 0 {
 			all = append(all, some...) // copies, as arena slices are full
 		}
 	}
-	return all[:min(len(all), maxConditions)]
+	return all[:min(len(all), maxConditionsPerClause)]
 }
 
 // extractOr returns the conditions for an Or of n alternatives, where part(i)
@@ -181,39 +181,39 @@ func (x *keyExtractor) extractAnd(parts []Clause) []condition {
 // alternative is necessary for the whole. The result has one such union for
 // each attribute that every alternative constrains. For example, "GET /a or
 // POST /b" can be looked up both by method and by path.
-func (x *keyExtractor) extractOr(n int, part func(i int) []condition) []condition {
+func (x *indexKeyExtractor) extractOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
 		return x.singleCondition(nil)
 	}
 	if n == 1 {
 		return part(0)
 	}
-	parts := make([][]condition, n)
+	parts := make([][]indexCondition, n)
 	for i := range n {
 		if parts[i] = part(i); len(parts[i]) == 0 {
 			return nil
 		}
 	}
-	var all []condition
+	var all []indexCondition
 	for i := range parts[0] {
-		attr := parts[0][i].attribute
+		attr := parts[0][i].attributeIndex
 		if attr == mixedAttributes || i > 0 && hasConditionOn(parts[0][:i], attr) {
 			continue
 		}
-		if c, ok := x.union(parts, attr); ok {
+		if c, ok := x.unionOfConditions(parts, attr); ok {
 			all = append(all, c)
 		}
 	}
 	if all == nil {
-		c, _ := x.union(parts, mixedAttributes)
+		c, _ := x.unionOfConditions(parts, mixedAttributes)
 		all = append(all, c)
 	}
 	return all
 }
 
-func hasConditionOn(conditions []condition, attr int32) bool {
+func hasConditionOn(conditions []indexCondition, attr int32) bool {
 	for i := range conditions {
-		if conditions[i].attribute == attr {
+		if conditions[i].attributeIndex == attr {
 			return true
 		}
 	}
@@ -224,13 +224,13 @@ func hasConditionOn(conditions []condition, attr int32) bool {
 // considers only conditions on the attribute attr, or all conditions if attr is
 // mixedAttributes. A part that never matches contributes no keys. union returns
 // false if some part has no suitable condition.
-func (x *keyExtractor) union(parts [][]condition, attr int32) (condition, bool) {
-	chosen := make([]*condition, len(parts))
+func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
+	chosen := make([]*indexCondition, len(parts))
 	n := 0
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != mixedAttributes && c.attribute != attr && len(c.keys) > 0 {
+			if attr != mixedAttributes && c.attributeIndex != attr && len(c.keys) > 0 {
 				continue
 			}
 			if chosen[i] == nil || x.selectivityRank(c) < x.selectivityRank(chosen[i]) {
@@ -238,20 +238,20 @@ func (x *keyExtractor) union(parts [][]condition, attr int32) (condition, bool) 
 			}
 		}
 		if chosen[i] == nil {
-			return condition{}, false
+			return indexCondition{}, false
 		}
 		n += len(chosen[i].keys)
 	}
-	keys := x.keys.alloc(n)[:0]
+	keys := x.keyArena.alloc(n)[:0]
 	for _, c := range chosen {
 		keys = append(keys, c.keys...)
 	}
-	return newCondition(compactKeys(keys)), true
+	return newCondition(dedupeAdjacentKeys(keys)), true
 }
 
 // compactKeys removes consecutive duplicate keys, which occur when the globs of
 // one regular expression share a key.
-func compactKeys(keys []indexKey) []indexKey {
+func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 	distinct := keys[:0]
 	for i := range keys {
 		if i == 0 || keys[i] != distinct[len(distinct)-1] {
@@ -264,15 +264,15 @@ func compactKeys(keys []indexKey) []indexKey {
 // selectivityRank estimates how well c distinguishes between requests; a lower
 // rank is more selective. Exact identities and paths rank first, followed by
 // namespaces, then prefixes and suffixes, then ports and methods.
-func (x *keyExtractor) selectivityRank(c *condition) int {
+func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	worst := 0
 	for i := range c.keys {
 		k := &c.keys[i]
 		rank := [...]int{
 			keyExact: 0, keyExactFold: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixFold: 4, keySuffix: 5,
 			keySuffixFold: 5, keyPort: 8,
-		}[k.test]
-		switch a := &x.attributes[k.attribute]; {
+		}[k.matchKind]
+		switch a := &x.attributes[k.attributeIndex]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
 			rank = 2
 		case a.kind == attrHeader && a.name == ":method":
@@ -285,7 +285,7 @@ func (x *keyExtractor) selectivityRank(c *condition) int {
 
 // keyCondition returns one condition with a single key for attribute a. It
 // returns nil if a is new and the extractor already has too many attributes.
-func (x *keyExtractor) keyCondition(a attribute, test keyTest, text string) []condition {
+func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	id := attributeID{a.kind, a.address, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
@@ -294,11 +294,11 @@ func (x *keyExtractor) keyCondition(a attribute, test keyTest, text string) []co
 		}
 		n = uint16(len(x.attributes))
 		x.attributeIndexes[id] = n
-		x.attributes, x.useCounts = append(x.attributes, a), append(x.useCounts, 0)
+		x.attributes, x.keysPerAttribute = append(x.attributes, a), append(x.keysPerAttribute, 0)
 	}
-	x.useCounts[n]++
-	keys := x.keys.alloc(1)
-	keys[0] = indexKey{value: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attribute: n, test: test}
+	x.keysPerAttribute[n]++
+	keys := x.keyArena.alloc(1)
+	keys[0] = indexKey{value: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchKind: test}
 	return x.singleCondition(keys)
 }
 
@@ -313,26 +313,26 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *keyExtractor) extractPattern(a attribute, p *Pattern) []condition {
+func (x *indexKeyExtractor) extractPattern(a indexedAttribute, p *Pattern) []indexCondition {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactFold, keyPrefixFold, keySuffixFold
 	}
-	switch p.op {
+	switch p.matchOp {
 	case opExact:
-		if p.ignoreCase && len(p.text) > maxFoldedLength {
-			return x.keyCondition(a, begins, p.text)
+		if p.ignoreCase && len(p.text) > maxFoldedKeyLength {
+			return x.singleKeyCondition(a, begins, p.text)
 		}
-		return x.keyCondition(a, exactly, p.text)
+		return x.singleKeyCondition(a, exactly, p.text)
 	case opPrefix:
 		return x.affixCondition(a, begins, p.text)
 	case opSuffix:
 		return x.affixCondition(a, ends, p.text)
 	case opRegex:
 		if p.regex.re != nil {
-			return x.affixCondition(a, keyPrefix, p.regex.prefix)
+			return x.affixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.extractOr(len(p.regex.globs), func(i int) []condition { return x.extractGlob(a, &p.regex.globs[i]) })
+		return x.extractOr(len(p.regex.globs), func(i int) []indexCondition { return x.extractGlob(a, &p.regex.globs[i]) })
 	}
 	return nil
 }
@@ -340,11 +340,11 @@ func (x *keyExtractor) extractPattern(a attribute, p *Pattern) []condition {
 // affixCondition is like keyCondition for a prefix or suffix test. It returns
 // no condition if text is empty, because every value has the empty prefix and
 // suffix.
-func (x *keyExtractor) affixCondition(a attribute, test keyTest, text string) []condition {
+func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	if text == "" {
 		return nil
 	}
-	return x.keyCondition(a, test, text)
+	return x.singleKeyCondition(a, test, text)
 }
 
 // extractGlob returns conditions for the prefix and suffix of g, and for the
@@ -354,10 +354,10 @@ func (x *keyExtractor) affixCondition(a attribute, test keyTest, text string) []
 // Namespace and service account keys are extracted only for filter state, whose
 // values are taken from certificates. A path is controlled by the client and
 // could contain /ns/ ten thousand times.
-func (x *keyExtractor) extractGlob(a attribute, g *glob) []condition {
+func (x *indexKeyExtractor) extractGlob(a indexedAttribute, g *glob) []indexCondition {
 	last := len(g.literals) - 1
 	if last == 0 {
-		return x.keyCondition(a, keyExact, g.literals[0])
+		return x.singleKeyCondition(a, keyExact, g.literals[0])
 	}
 	all := append(x.affixCondition(a, keyPrefix, g.literals[0]), x.affixCondition(a, keySuffix, g.literals[last])...)
 	if a.kind != attrFilterState {
@@ -366,10 +366,10 @@ func (x *keyExtractor) extractGlob(a attribute, g *glob) []condition {
 	for _, part := range []struct {
 		kind   attributeKind
 		marker string
-	}{{attrNamespace, namespaceMarker}, {attrServiceAccount, serviceAccountMarker}} {
+	}{{attrNamespace, spiffeNamespaceMarker}, {attrServiceAccount, spiffeServiceAccountMarker}} {
 		for i, literal := range g.literals {
-			if segment, ok := findMarkedSegment(literal, part.marker, i == last); ok {
-				all = append(all, x.keyCondition(attribute{kind: part.kind, name: a.name}, keyExact, segment)...)
+			if segment, ok := findSegmentAfterMarker(literal, part.marker, i == last); ok {
+				all = append(all, x.singleKeyCondition(indexedAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
 				break
 			}
 		}
@@ -381,7 +381,7 @@ func (x *keyExtractor) extractGlob(a attribute, g *glob) []condition {
 // in literal. A segment is complete if a slash follows it, or if endsValue
 // reports that literal is the end of the value. It returns false if there is no
 // such segment.
-func findMarkedSegment(literal, marker string, endsValue bool) (string, bool) {
+func findSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := segmentAfter(literal[at:], marker)
 		if endsValue || 1+len(segment) < len(rest) {
@@ -393,38 +393,38 @@ func findMarkedSegment(literal, marker string, endsValue bool) (string, bool) {
 	return "", false
 }
 
-func (x *keyExtractor) extractTemplate(t *Template) []condition {
-	a := attribute{kind: attrPath}
-	if len(t.leadingParts) == 1 && !t.hasMultiWildcard && t.suffix == "" {
-		return x.keyCondition(a, keyExact, t.leadingParts[0])
+func (x *indexKeyExtractor) extractTemplate(t *Template) []indexCondition {
+	a := indexedAttribute{kind: attrPath}
+	if len(t.leadingParts) == 1 && !t.hasMultiWildcard && t.literalSuffix == "" {
+		return x.singleKeyCondition(a, keyExact, t.leadingParts[0])
 	}
 	// t.head always starts with a slash.
-	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.suffix)...)
+	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
 // extractValueTest returns the conditions for t, a test on the metadata value
 // that m selects. The attribute's values are a string or the strings of a
 // top-level list, so a test on an element of a nested list yields no key. The
 // argument top is false once t is inside a list test.
-func (x *keyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []condition {
+func (x *indexKeyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []indexCondition {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.extractPattern(attribute{
-			kind: attrMetadata, address: Address(m.From), name: metadataName(m), metadataClause: m,
+		return x.extractPattern(indexedAttribute{
+			kind: attrMetadata, address: Address(m.From), name: metadataAttributeName(m), metadataClause: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if top {
 			return x.extractValueTest(m, t.Element, false)
 		}
 	case ValueAnyOf:
-		return x.extractOr(len(t), func(i int) []condition { return x.extractValueTest(m, t[i], top) })
+		return x.extractOr(len(t), func(i int) []indexCondition { return x.extractValueTest(m, t[i], top) })
 	}
 	return nil
 }
 
 // metadataName returns a name that uniquely identifies the filter and path of
 // the metadata value that m tests.
-func metadataName(m *MetadataIs) string {
+func metadataAttributeName(m *MetadataIs) string {
 	name := strconv.AppendQuote(nil, m.Filter)
 	for _, part := range m.Path {
 		name = strconv.AppendQuote(append(name, ' '), part)

@@ -11,7 +11,7 @@ import (
 // Conditions are separated by "; ", and the keys of one condition by " or ".
 func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
-	c, err := simplify(c)
+	c, err := simplifyClause(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,13 +25,13 @@ func formatConditions(t *testing.T, c Clause) string {
 		keyExact: "is", keyExactFold: "is~", keyPrefix: "begins", keyPrefixFold: "begins~",
 		keySuffix: "ends", keySuffixFold: "ends~", keyCIDR: "in", keyPort: "is",
 	}
-	x := newKeyExtractor()
+	x := newIndexKeyExtractor()
 	var all []string
-	for _, condition := range x.extract(c) {
+	for _, condition := range x.extractConditions(c) {
 		var keys []string
 		for _, k := range condition.keys {
-			a, text := x.attributes[k.attribute], k.value
-			switch k.test {
+			a, text := x.attributes[k.attributeIndex], k.value
+			switch k.matchKind {
 			case keyCIDR:
 				text = decodeCIDR(text).String()
 			case keyPort:
@@ -42,7 +42,7 @@ func formatConditions(t *testing.T, c Clause) string {
 			if a.kind == attrHeader || a.kind == attrMetadata {
 				name += " " + a.name
 			}
-			keys = append(keys, name+" "+tests[k.test]+" "+text)
+			keys = append(keys, name+" "+tests[k.matchKind]+" "+text)
 		}
 		if keys == nil {
 			keys = []string{"never"}
@@ -151,10 +151,10 @@ func TestKeyExtraction(t *testing.T) {
 func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, policyWith(fmt.Sprint(i), headerIsOne("a")))
+		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerIsOne("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
+		mustCompileSet(Allow, policies...); few.index != nil || few.indexedAttributes != nil || enough.index == nil {
 		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {
@@ -162,12 +162,12 @@ func TestIndexSizeThresholds(t *testing.T) {
 			anyHeaderIsOne(n), And{headerIsOne("a"), anyHeaderIsOne(n)}, Or{headerIsOne("a"), anyHeaderIsOne(n)},
 			&Not{anyHeaderIsOne(n)},
 		} {
-			ordered, err := CompileOrdered([]Rule{{Allow, policyWith("p", c)}})
+			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWith("p", c)), ordered} {
-				if got := s.attributes != nil; got != (n == 10) {
+			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWithClauses("p", c)), ordered} {
+				if got := s.indexedAttributes != nil; got != (n == 10) {
 					t.Errorf("%d alternatives in %T: an index: %v", n, c, got)
 				}
 			}
@@ -178,10 +178,10 @@ func TestIndexSizeThresholds(t *testing.T) {
 // TestTooManyAttributesForKeys verifies that new attributes stop yielding keys
 // well before the 16-bit attribute number in a key can overflow.
 func TestTooManyAttributesForKeys(t *testing.T) {
-	x := newKeyExtractor()
-	x.attributes, x.useCounts = make([]attribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.extract(headerIsOne("a")), x.extract(headerIsOne("b")),
-		x.extract(headerIsOne("a")); last == nil || further != nil || again == nil {
+	x := newIndexKeyExtractor()
+	x.attributes, x.keysPerAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.extractConditions(headerIsOne("a")), x.extractConditions(headerIsOne("b")),
+		x.extractConditions(headerIsOne("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

@@ -16,13 +16,13 @@ import (
 // A workload describes a kind of large policy set by the attributes that its
 // policies share and those in which they differ. Most workloads are the worst
 // case for some simpler index design.
-type workload struct {
+type policySetWorkload struct {
 	name   string
 	action authz.Action
 	// rule returns the clauses of policy i of n. Policy n-1 is the only one
 	// that matches the request, unless expectNoMatch is set.
-	rule          func(tb testing.TB, i, n int) (permission, principal authz.Clause)
-	request       func(n int) *authz.Request
+	buildClauses  func(tb testing.TB, i, n int) (permission, principal authz.Clause)
+	buildRequest  func(n int) *authz.Request
 	expectNoMatch bool
 }
 
@@ -64,7 +64,7 @@ func newGetRequest(path, identity string) *authz.Request {
 	return &authz.Request{
 		HTTP: true, Method: "GET", Scheme: "http", Path: path, PathNormalized: true, Authority: "shop.example.com:8080",
 		Headers:     &singleHeader{},
-		FilterState: principalState("spiffe://cluster.local" + identity),
+		FilterState: principalFilterState("spiffe://cluster.local" + identity),
 		SourceIP:    netip.MustParseAddr("10.1.2.3"), DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
 		RemoteIP:    netip.MustParseAddr("10.1.2.3"),
 		Destination: netip.MustParseAddrPort("10.96.0.1:8080"),
@@ -81,88 +81,88 @@ func ceilSqrt(n int) int {
 	return s
 }
 
-func allWorkloads() []workload {
+func allWorkloads() []policySetWorkload {
 	web := "/ns/shop/sa/web"
-	all := []workload{
+	all := []policySetWorkload{
 		// Method, path, principal.
-		{name: "design", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "design", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
 				principalClause("/ns/shop/sa/client%d", i)
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
 		// Ten paths for each principal.
-		{name: "principals-and-paths", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "principals-and-paths", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
 				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
 		}},
-		{name: "one-principal", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "one-principal", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service/%d", i)}, principalClause("%s", web)
-		}, request: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
-		{name: "one-path", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
+		{name: "one-path", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service")}, principalClause("/ns/shop/sa/client%d", i)
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
 		// Many policies share each path and client.
-		{name: "pairs", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		{name: "pairs", buildClauses: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
 				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
 		}},
-		{name: "one-prefix", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "one-prefix", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/api/"), principalClause("/ns/shop/sa/client%d", i)
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
-		{name: "prefixes", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "prefixes", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/service/%d/", i), principalClause("%s", web)
-		}, request: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
-		{name: "suffixes", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
+		{name: "suffixes", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return &authz.Path{Pattern: authz.Suffix(fmt.Sprintf("/%d.html", i))}, authz.Always{}
-		}, request: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
-		{name: "namespaces", rule: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
+		{name: "namespaces", buildClauses: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
-		}, request: func(n int) *authz.Request { return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1)) }},
-		{name: "service-accounts", rule: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1)) }},
+		{name: "service-accounts", buildClauses: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"),
 				principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web%d", (n-1)/ceilSqrt(n), (n-1)%ceilSqrt(n)))
 		}},
-		{name: "trust-domains", rule: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "trust-domains", buildClauses: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(),
 				&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
-			r.FilterState = principalState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
+			r.FilterState = principalFilterState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
 			return r
 		}},
-		{name: "hosts", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "hosts", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			host := fmt.Sprintf("Shop%d.Example.com", i)
 			return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))},
 				principalClause("%s", web)
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.Authority = fmt.Sprintf("shop%d.example.COM:8080", n-1)
 			return r
 		}},
-		{name: "cidrs", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "cidrs", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			a := netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)})
 			return getMethodClause(), &authz.IP{Of: authz.DirectRemoteIP, Range: netip.PrefixFrom(a, 30)}
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r, i := newGetRequest("/x", web), n-1
 			r.DirectRemoteIP = netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i<<2) + 1})
 			return r
 		}},
-		{name: "claims", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "claims", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(), authz.And{
 				claimClause("iss", "https://issuer.example.com"), claimClause("sub", fmt.Sprintf("user%d", i)),
 			}
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			payload := &structpb.Struct{Fields: map[string]*structpb.Value{
 				"iss": structpb.NewStringValue("https://issuer.example.com"),
@@ -173,16 +173,16 @@ func allWorkloads() []workload {
 			}
 			return r
 		}},
-		{name: "headers", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "headers", buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.Headers = &singleHeader{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
 			return r
 		}},
-		{name: "repeated-header", action: authz.Deny, rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "repeated-header", action: authz.Deny, buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.Headers = &singleHeader{
 				"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
@@ -191,24 +191,24 @@ func allWorkloads() []workload {
 		}},
 		{name: "repeated-header-elsewhere", action: authz.Deny,
 			// Most policies test another attribute.
-			rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+			buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				if i == 0 {
 					return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
 				}
 				return exactPathClause("/service/%d", i), principalClause("%s", web)
-			}, request: func(n int) *authz.Request {
+			}, buildRequest: func(n int) *authz.Request {
 				r := newGetRequest(fmt.Sprintf("/service/%d", n-1), web)
 				r.Headers = &singleHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
 				return r
 			}},
 		// All policies list the same 100 principals.
-		{name: "many-values", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		{name: "many-values", buildClauses: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			var or authz.Or
 			for j := range min(n, 100) {
 				or = append(or, principalClause("/ns/shop/sa/client%d", j))
 			}
 			return exactPathClause("/service/%d", i), or
-		}, request: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service/%d", n-1), fmt.Sprintf("/ns/shop/sa/client%d", min(n, 100)-1))
 		}},
 	}
@@ -216,11 +216,11 @@ func allWorkloads() []workload {
 		for _, s := range all {
 			if s.name == base {
 				s.name, s.action, s.expectNoMatch = base+"-deny-miss", authz.Deny, true
-				hit := s.request
-				s.request = func(n int) *authz.Request {
+				hit := s.buildRequest
+				s.buildRequest = func(n int) *authz.Request {
 					r := hit(n)
 					r.Path += "-not"
-					r.FilterState = principalState("spiffe://cluster.local/ns/elsewhere/sa/web")
+					r.FilterState = principalFilterState("spiffe://cluster.local/ns/elsewhere/sa/web")
 					return r
 				}
 				all = append(all, s)
@@ -231,10 +231,10 @@ func allWorkloads() []workload {
 }
 
 // policies returns n policies of the workload, sorted by name.
-func (s *workload) policies(tb testing.TB, n int) []authz.Policy {
+func (s *policySetWorkload) policies(tb testing.TB, n int) []authz.Policy {
 	all := make([]authz.Policy, n)
 	for i := range all {
-		permission, principal := s.rule(tb, i, n)
+		permission, principal := s.buildClauses(tb, i, n)
 		all[i] = authz.Policy{
 			Name:        fmt.Sprintf("ns[shop]-policy[p%06d]-rule[0]", i),
 			Permissions: []authz.Clause{permission}, Principals: []authz.Clause{principal},
@@ -245,13 +245,13 @@ func (s *workload) policies(tb testing.TB, n int) []authz.Policy {
 
 // An accessCounter counts the calls that a decision makes to a request's
 // Headers, FilterState and Metadata.
-type accessCounter struct {
+type attributeAccessCounter struct {
 	request *authz.Request
 	count   int
 }
 
-func withAccessCounter(r *authz.Request) (*authz.Request, *accessCounter) {
-	a := &accessCounter{request: r}
+func withAccessCounter(r *authz.Request) (*authz.Request, *attributeAccessCounter) {
+	a := &attributeAccessCounter{request: r}
 	counted := *r
 	counted.Headers, counted.FilterState = a, a
 	if r.Metadata != nil {
@@ -260,15 +260,15 @@ func withAccessCounter(r *authz.Request) (*authz.Request, *accessCounter) {
 	return &counted, a
 }
 
-func (a *accessCounter) Header(name string, i int) (string, bool) {
+func (a *attributeAccessCounter) Header(name string, i int) (string, bool) {
 	a.count++
 	return a.request.Headers.Header(name, i)
 }
-func (a *accessCounter) FilterState(key string) (string, bool) {
+func (a *attributeAccessCounter) FilterState(key string) (string, bool) {
 	a.count++
 	return a.request.FilterState.FilterState(key)
 }
-func (a *accessCounter) Metadata(from authz.MetadataSource, filter string) *structpb.Struct {
+func (a *attributeAccessCounter) Metadata(from authz.MetadataSource, filter string) *structpb.Struct {
 	a.count++
 	return a.request.Metadata.Metadata(from, filter)
 }
@@ -280,7 +280,7 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 	const n = 2_000
 	for _, s := range allWorkloads() {
 		set := mustCompile(t, s.action, s.policies(t, n)...)
-		r := s.request(n)
+		r := s.buildRequest(n)
 		want := fmt.Sprintf("ns[shop]-policy[p%06d]-rule[0]", n-1)
 		if s.expectNoMatch {
 			want = ""
@@ -311,7 +311,7 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 func TestConcurrentIndexLookups(t *testing.T) {
 	const n = 200
 	for _, s := range allWorkloads() {
-		set, r := mustCompile(t, s.action, s.policies(t, n)...), s.request(n)
+		set, r := mustCompile(t, s.action, s.policies(t, n)...), s.buildRequest(n)
 		want := set.Decide(r)
 		var wg sync.WaitGroup
 		for range 4 {
@@ -339,7 +339,7 @@ func BenchmarkWorkloads(b *testing.B) {
 				if set == nil {
 					set = mustCompile(b, s.action, s.policies(b, n)...)
 				}
-				r := s.request(n)
+				r := s.buildRequest(n)
 				b.ReportAllocs()
 				for b.Loop() {
 					set.Decide(r)
@@ -360,15 +360,15 @@ func BenchmarkManyAlternatives(b *testing.B) {
 			}
 			var permissions, principals authz.Or
 			for i := range n {
-				permission, principal := s.rule(b, i, n)
+				permission, principal := s.buildClauses(b, i, n)
 				permissions, principals = append(permissions, permission), append(principals, principal)
 			}
 			set := mustCompile(b, authz.Allow,
 				authz.Policy{Name: "p", Permissions: permissions, Principals: principals})
-			miss := *s.request(n)
+			miss := *s.buildRequest(n)
 			miss.Path, miss.Authority, miss.DirectRemoteIP = "/x", "x", netip.MustParseAddr("192.0.2.1")
-			miss.FilterState = principalState("spiffe://cluster.local/ns/elsewhere/sa/x")
-			for outcome, r := range map[string]*authz.Request{"last": s.request(n), "none": &miss} {
+			miss.FilterState = principalFilterState("spiffe://cluster.local/ns/elsewhere/sa/x")
+			for outcome, r := range map[string]*authz.Request{"last": s.buildRequest(n), "none": &miss} {
 				if d := set.Decide(r); d.Allowed != (outcome == "last") {
 					b.Fatalf("%s, %s: %+v", s.name, outcome, d)
 				}

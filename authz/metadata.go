@@ -42,7 +42,7 @@ func (ValuePresent) isValueTest()     {}
 func (*ValueListHas) isValueTest()    {}
 func (ValueAnyOf) isValueTest()       {}
 
-func (e *evaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
+func (e *requestEvaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
 		// A TCP connection has no route, and Envoy does not apply the inversion
 		// in that case.
@@ -57,7 +57,7 @@ func (e *evaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 
 // metadataValue returns the metadata value at c.Path, or nil if the path does
 // not exist.
-func (e *evaluation) metadataValue(c *MetadataIs) *structpb.Value {
+func (e *requestEvaluation) metadataValue(c *MetadataIs) *structpb.Value {
 	if e.request.Metadata == nil {
 		return nil
 	}

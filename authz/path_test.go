@@ -82,7 +82,7 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 func TestIndexedPathHeader(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
-		policies = append(policies, policyWith(path, &Header{Name: ":path", Pattern: Exact(path)}))
+		policies = append(policies, policyWithClauses(path, &Header{Name: ":path", Pattern: Exact(path)}))
 	}
 	s := mustCompileSet(Deny, policies...)
 	for _, c := range []struct {

@@ -13,13 +13,13 @@ import (
 // one with [Exact], [Prefix], [Suffix], [Contains] or [Regex]. A Pattern is
 // immutable. The zero Pattern matches only the empty string.
 type Pattern struct {
-	op          patternOp
+	matchOp     patternOp
 	ignoreCase  bool           // applies to ASCII letters only
 	text        string         // lowercase if ignoreCase is set
 	displayText string         // original spelling; if empty, use text
 	regex       *compiledRegex // for opRegex
 	// ranges holds the address ranges for opAddress.
-	ranges []netip.Prefix
+	addressRanges []netip.Prefix
 }
 
 type patternOp uint8
@@ -34,16 +34,16 @@ const (
 )
 
 // Exact returns a pattern that matches only the string s.
-func Exact(s string) Pattern { return Pattern{op: opExact, text: s} }
+func Exact(s string) Pattern { return Pattern{matchOp: opExact, text: s} }
 
 // Prefix returns a pattern that matches strings that start with s.
-func Prefix(s string) Pattern { return Pattern{op: opPrefix, text: s} }
+func Prefix(s string) Pattern { return Pattern{matchOp: opPrefix, text: s} }
 
 // Suffix returns a pattern that matches strings that end with s.
-func Suffix(s string) Pattern { return Pattern{op: opSuffix, text: s} }
+func Suffix(s string) Pattern { return Pattern{matchOp: opSuffix, text: s} }
 
 // Contains returns a pattern that matches strings that contain s.
-func Contains(s string) Pattern { return Pattern{op: opContains, text: s} }
+func Contains(s string) Pattern { return Pattern{matchOp: opContains, text: s} }
 
 // Regex returns a pattern that matches strings that the RE2 expression expr
 // matches in full, like Envoy's safe_regex. A dot does not match a newline
@@ -58,7 +58,7 @@ func Regex(expr string) (Pattern, error) {
 	if err != nil {
 		return Pattern{}, err
 	}
-	return Pattern{op: opRegex, text: expr, regex: x}, nil
+	return Pattern{matchOp: opRegex, text: expr, regex: x}, nil
 }
 
 // AddressIn returns a pattern that matches the string form of an IP address in
@@ -66,7 +66,7 @@ func Regex(expr string) (Pattern, error) {
 // the consumer of the string. Such an address therefore matches certainly only
 // if it is in a range as written, and possibly also if its IPv4 form is.
 func AddressIn(ranges ...netip.Prefix) Pattern {
-	return Pattern{op: opAddress, text: fmt.Sprint(ranges), ranges: slices.Clone(ranges)}
+	return Pattern{matchOp: opAddress, text: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
 }
 
 // IgnoreCase returns a copy of p that compares ASCII letters
@@ -74,7 +74,7 @@ func AddressIn(ranges ...netip.Prefix) Pattern {
 // also has no effect on regular expressions; use (?i) inside the expression
 // instead.
 func (p Pattern) IgnoreCase() Pattern {
-	if p.op < opRegex {
+	if p.matchOp < opRegex {
 		p.ignoreCase, p.displayText, p.text = true, p.text, lowerASCII(p.text)
 	}
 	return p
@@ -85,9 +85,9 @@ func (p Pattern) IgnoreCase() Pattern {
 // version can be compiled.
 func (p Pattern) caseInsensitive() *Pattern {
 	switch {
-	case p.ignoreCase || p.op == opAddress:
+	case p.ignoreCase || p.matchOp == opAddress:
 		return nil
-	case p.op != opRegex:
+	case p.matchOp != opRegex:
 		p = p.IgnoreCase()
 	default:
 		folded, err := Regex("(?i)" + p.text)
@@ -107,7 +107,7 @@ func (p *Pattern) match(v string, r matchMode) bool {
 	if p.ignoreCase {
 		return p.matchFold(v)
 	}
-	switch p.op {
+	switch p.matchOp {
 	case opExact:
 		return v == p.text
 	case opPrefix:
@@ -117,7 +117,7 @@ func (p *Pattern) match(v string, r matchMode) bool {
 	case opContains:
 		return strings.Contains(v, p.text)
 	case opAddress:
-		return addressStringInRanges(v, p.ranges, r)
+		return addressStringInRanges(v, p.addressRanges, r)
 	default:
 		return p.regex.match(v)
 	}
@@ -134,7 +134,7 @@ func (p *Pattern) matchFold(v string) bool {
 	if len(v) < n {
 		return false
 	}
-	switch p.op {
+	switch p.matchOp {
 	case opExact:
 		return len(v) == n && equalFoldASCII(v, p.text)
 	case opPrefix:
@@ -157,10 +157,10 @@ func (p *Pattern) String() string {
 	form := [...]string{
 		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
 	}
-	if p.op == opAddress {
+	if p.matchOp == opAddress {
 		return "an address in " + p.text
 	}
-	s := form[p.op] + strconv.Quote(cmp.Or(p.displayText, p.text))
+	s := form[p.matchOp] + strconv.Quote(cmp.Or(p.displayText, p.text))
 	if p.ignoreCase {
 		s += " in any case"
 	}

@@ -144,7 +144,7 @@ func FuzzWithoutFolding(f *testing.F) {
 	f.Fuzz(func(t *testing.T, expr, v string) {
 		expr, v = bytesToRunes(expr), strings.ToValidUTF8(v, "")
 		plain, err := regexp.Compile(expr)
-		if _, wide := findWideEscape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
+		if _, wide := findNonLatin1Escape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
 			return
 		}
 		written, err := expandCaseFolding(expr)

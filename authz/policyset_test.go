@@ -32,7 +32,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := mustCompileSet(c.action, policyWith(name, headerIsOne("a")))
+		s := mustCompileSet(c.action, policyWithClauses(name, headerIsOne("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
@@ -58,13 +58,13 @@ func TestDecisionsForEachAction(t *testing.T) {
 // TestPolicyEvaluationOrder verifies that Compile orders policies by the bytes
 // of their names, and that CompileOrdered keeps the given order.
 func TestPolicyEvaluationOrder(t *testing.T) {
-	if d := mustCompileSet(Allow, policyWith("rule[2]", Always{}),
-		policyWith("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
+	if d := mustCompileSet(Allow, policyWithClauses("rule[2]", Always{}),
+		policyWithClauses("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
 		t.Errorf("Compile: %v", d)
 	}
 	s, err := CompileOrdered([]Rule{
-		{Deny, policyWith("z", headerIsOne("a"))}, {Allow, policyWith("z", headerIsOne("b"))},
-		{Deny, policyWith("a", headerIsOne("b"))},
+		{Deny, policyWithClauses("z", headerIsOne("a"))}, {Allow, policyWithClauses("z", headerIsOne("b"))},
+		{Deny, policyWithClauses("a", headerIsOne("b"))},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +86,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 // CUSTOM provider, the AUDIT match and both dry-run results in addition to the
 // decision.
 func TestChainVerdictFields(t *testing.T) {
-	set := func(a Action, name string) *PolicySet { return mustCompileSet(a, policyWith(name, headerIsOne("a"))) }
+	set := func(a Action, name string) *PolicySet {
+		return mustCompileSet(a, policyWithClauses(name, headerIsOne("a")))
+	}
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},
 		{Enforced: set(Log, "audit")},
@@ -148,15 +150,15 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 	} {
 		want := `policy "p": permissions: ` + c.want
 		for _, clause := range []Clause{c.clause, And{Always{}, c.clause}, Or{Always{}, c.clause}, &Not{c.clause}} {
-			if _, err := Compile(Allow, []Policy{policyWith("p", clause)}); err == nil || err.Error() != want {
+			if _, err := Compile(Allow, []Policy{policyWithClauses("p", clause)}); err == nil || err.Error() != want {
 				t.Errorf("Compile: %v, want %s", err, want)
 			}
-			if _, err := CompileOrdered([]Rule{{Allow, policyWith("p", clause)}}); err == nil || err.Error() != want {
+			if _, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", clause)}}); err == nil || err.Error() != want {
 				t.Errorf("CompileOrdered: %v, want %s", err, want)
 			}
 		}
 	}
-	if _, err := CompileOrdered([]Rule{{Log + 1, policyWith("p")}}); err == nil ||
+	if _, err := CompileOrdered([]Rule{{Log + 1, policyWithClauses("p")}}); err == nil ||
 		err.Error() != `policy "p": unknown action 3` {
 		t.Errorf("an unknown action: %v", err)
 	}
@@ -167,7 +169,7 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 func TestUnknownClauseFailsClosed(t *testing.T) {
 	e := newTestEvaluation(requestWithHeaders())
 	for _, c := range []Clause{foreignClause{}, claimClause(foreignTest{})} {
-		if wanted := e.describeLeaf(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
+		if wanted := e.describeLeafClause(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
 			t.Errorf("%T wants %s", c, wanted)
 		}
 		if e.matchClause(c, certainMatch) || !e.matchClause(c, possibleMatch) {
@@ -191,7 +193,7 @@ func TestSimplify(t *testing.T) {
 		{Or{a, And{b}}, Or{a, b}},
 		{&Not{And{a}}, &Not{a}},
 	} {
-		if got, err := simplify(c.written); err != nil || !reflect.DeepEqual(got, c.want) {
+		if got, err := simplifyClause(c.written); err != nil || !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%#v: %#v, %v", c.written, got, err)
 		}
 	}
@@ -202,10 +204,10 @@ func TestSimplify(t *testing.T) {
 func TestCompileCopiesDeeply(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})
-	s := mustCompileSet(Allow, policyWith("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
+	s := mustCompileSet(Allow, policyWithClauses("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
 	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
 	r := requestWithClaim("a")
-	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapState{"k": "10.0.0.1"}
+	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapFilterState{"k": "10.0.0.1"}
 	if x := s.Explain(&r); !x.Decision.Allowed {
 		t.Error(x)
 	}

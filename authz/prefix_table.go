@@ -20,7 +20,7 @@ import (
 // equivalent to a trie without intermediate nodes, at 20 bytes per key.
 type prefixTable struct {
 	keys          []string
-	parents       []int32 // -1 if no other key is a prefix
+	parentIndexes []int32 // -1 if no other key is a prefix
 	entries       []indexEntry
 	ignoreCase    bool // keys are lowercase; values are folded
 	matchSuffixes bool // compare keys and values from the end
@@ -28,26 +28,26 @@ type prefixTable struct {
 
 func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixTable {
 	p := &prefixTable{
-		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)),
+		keys: make([]string, 0, len(entries)), parentIndexes: make([]int32, len(entries)),
 		entries:    make([]indexEntry, len(entries)),
 		ignoreCase: fold, matchSuffixes: backward,
 	}
 	for text := range entries {
 		p.keys = append(p.keys, text)
 	}
-	slices.SortFunc(p.keys, p.compare)
+	slices.SortFunc(p.keys, p.compareKeys)
 	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
 		for open >= 0 && !p.hasAffix(text, p.keys[open]) {
-			open = p.parents[open]
+			open = p.parentIndexes[open]
 		}
-		p.parents[i], p.entries[i] = open, entries[text]
+		p.parentIndexes[i], p.entries[i] = open, entries[text]
 		open = int32(i)
 	}
 	return p
 }
 
-func (p *prefixTable) compare(a, b string) int {
+func (p *prefixTable) compareKeys(a, b string) int {
 	if !p.matchSuffixes {
 		return strings.Compare(a, b)
 	}
@@ -78,7 +78,7 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
-		n := p.commonLength(text, v, min(sharedFrom, sharedTo))
+		n := p.commonAffixLength(text, v, min(sharedFrom, sharedTo))
 		if n == len(text) || n < len(v) && p.byteAt(text, n) < p.foldedByteAt(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
@@ -87,14 +87,14 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.parents[i]
+		i = p.parentIndexes[i]
 	}
 	return i
 }
 
 // commonLength returns the length of the common prefix (or suffix) of the key
 // text and the value v. The first n bytes are already known to be equal.
-func (p *prefixTable) commonLength(text, v string, n int) int {
+func (p *prefixTable) commonAffixLength(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case
 		for n < least && text[n] == v[n] {

@@ -15,9 +15,9 @@ const maxRegexLength = 16 << 10
 // evaluated as a few globs if its form allows that, and with the regexp package
 // otherwise.
 type compiledRegex struct {
-	globs  []glob // alternatives; nil if re is used
-	re     *regexp.Regexp
-	prefix string // literal prefix of every match of re
+	globs         []glob // alternatives; nil if re is used
+	re            *regexp.Regexp
+	literalPrefix string // literal prefix of every match of re
 }
 
 func compileRegex(expr string) (*compiledRegex, error) {
@@ -42,7 +42,7 @@ func compileRegex(expr string) (*compiledRegex, error) {
 		return nil, err
 	}
 	prefix, _ := alone.LiteralPrefix()
-	return &compiledRegex{re: re, prefix: runesToBytes(prefix)}, nil
+	return &compiledRegex{re: re, literalPrefix: runesToBytes(prefix)}, nil
 }
 
 // match reports whether the expression matches all of v.

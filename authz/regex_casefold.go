@@ -18,8 +18,8 @@ import (
 // explicit character classes. The expression must be valid for Go's regexp
 // package. An expression without (?i) is returned unchanged.
 func expandCaseFolding(expr string) (string, error) {
-	f := foldExpander{rest: expr}
-	for f.rest != "" {
+	f := caseFoldExpander{remainingExpr: expr}
+	for f.remainingExpr != "" {
 		if err := f.expandNextToken(); err != nil {
 			return "", err
 		}
@@ -32,16 +32,16 @@ func expandCaseFolding(expr string) (string, error) {
 
 // A foldExpander scans a regular expression token by token, following the
 // grammar of regexp/syntax, and writes it out with (?i) expanded.
-type foldExpander struct {
-	rest        string
-	out         strings.Builder
-	foldActive  bool   // (?i) is in effect
-	foldStack   []bool // foldActive from before each open group
-	sawFoldFlag bool   // the expression contains (?i)
+type caseFoldExpander struct {
+	remainingExpr string
+	out           strings.Builder
+	foldActive    bool   // (?i) is in effect
+	foldStack     []bool // foldActive from before each open group
+	sawFoldFlag   bool   // the expression contains (?i)
 }
 
-func (f *foldExpander) expandNextToken() error {
-	switch s := f.rest; {
+func (f *caseFoldExpander) expandNextToken() error {
+	switch s := f.remainingExpr; {
 	case strings.HasPrefix(s, `\Q`):
 		return f.expandQuoted()
 	case s[0] == '\\':
@@ -52,7 +52,7 @@ func (f *foldExpander) expandNextToken() error {
 		}
 		return f.expandCharacter(n)
 	case s[0] == '[':
-		return f.expandCharacter(classLen(s))
+		return f.expandCharacter(charClassLen(s))
 	case s[0] == '(':
 		f.openGroup()
 	case s[0] == ')':
@@ -70,57 +70,57 @@ func (f *foldExpander) expandNextToken() error {
 }
 
 // copyBytes copies the next n bytes of the expression to the output unchanged.
-func (f *foldExpander) copyBytes(n int) {
-	f.out.WriteString(f.rest[:n])
-	f.rest = f.rest[n:]
+func (f *caseFoldExpander) copyBytes(n int) {
+	f.out.WriteString(f.remainingExpr[:n])
+	f.remainingExpr = f.remainingExpr[n:]
 }
 
 // expandCharacter consumes the next n bytes, which form a token that matches
 // one character. If n is 1, the token is a letter. If (?i) is in effect,
 // expandCharacter writes a class of all matching bytes, and otherwise it copies
 // the token.
-func (f *foldExpander) expandCharacter(n int) error {
+func (f *caseFoldExpander) expandCharacter(n int) error {
 	if !f.foldActive {
 		f.copyBytes(n)
 		return nil
 	}
 	if n == 1 { // the common case
-		c := f.rest[0]
+		c := f.remainingExpr[0]
 		f.out.WriteString("[" + string([]byte{c, c ^ 0x20}) + "]")
-		f.rest = f.rest[1:]
+		f.remainingExpr = f.remainingExpr[1:]
 		return nil
 	}
-	class, err := foldedClass(f.rest[:n])
+	class, err := caseFoldedCharClass(f.remainingExpr[:n])
 	f.out.WriteString(class)
-	f.rest = f.rest[n:]
+	f.remainingExpr = f.remainingExpr[n:]
 	return err
 }
 
 // expandQuoted consumes a \Q...\E section, in which every character is literal.
-func (f *foldExpander) expandQuoted() error {
-	text, rest, _ := strings.Cut(f.rest[2:], `\E`)
+func (f *caseFoldExpander) expandQuoted() error {
+	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
 	for _, c := range text {
-		if f.rest = regexp.QuoteMeta(string(c)); f.rest == string(c) {
+		if f.remainingExpr = regexp.QuoteMeta(string(c)); f.remainingExpr == string(c) {
 			if err := f.expandNextToken(); err != nil {
 				return err
 			}
 		} else {
-			f.copyBytes(len(f.rest))
+			f.copyBytes(len(f.remainingExpr))
 		}
 	}
-	f.rest = rest
+	f.remainingExpr = rest
 	return nil
 }
 
 // openGroup consumes the start of a group, such as "(" or "(?i-s:", or a flag
 // setting for the rest of the current group, such as "(?is)".
-func (f *foldExpander) openGroup() {
-	if strings.HasPrefix(f.rest, "(?P<") || strings.HasPrefix(f.rest, "(?<") {
+func (f *caseFoldExpander) openGroup() {
+	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
 		f.foldStack = append(f.foldStack, f.foldActive)
-		f.copyBytes(strings.IndexByte(f.rest, '>') + 1)
+		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
 		return
 	}
-	flags, isFlags := strings.CutPrefix(f.rest, "(?")
+	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
 		f.foldStack = append(f.foldStack, f.foldActive)
@@ -142,7 +142,7 @@ func (f *foldExpander) openGroup() {
 		f.out.WriteString("-" + off)
 	}
 	f.out.WriteByte(flags[n])
-	f.rest = flags[n+1:]
+	f.remainingExpr = flags[n+1:]
 }
 
 // escapeLen returns the length in bytes of the escape sequence at the start of
@@ -168,7 +168,7 @@ func escapeLen(s string) int {
 
 // classLen returns the length in bytes of the bracketed character class at the
 // start of s.
-func classLen(s string) int {
+func charClassLen(s string) int {
 	n := 1
 	if strings.HasPrefix(s[n:], "^") {
 		n++
@@ -205,7 +205,7 @@ func characterLen(s string) int {
 // foldedClass returns a character class of all bytes that atom, a character or
 // a class, matches under RE2's (?i). For ASCII characters, Go's case folding is
 // the same as RE2's.
-func foldedClass(atom string) (string, error) {
+func caseFoldedCharClass(atom string) (string, error) {
 	ascii, err := regexp.Compile(`\A(?i:` + atom + `)\z`)
 	if err != nil {
 		return "", err

@@ -23,20 +23,20 @@ import (
 // does in Latin-1 mode. It returns an error for an expression that RE2 rejects
 // in that mode.
 func toLatin1Regex(expr string) (string, error) {
-	if escape, ok := findWideEscape(expr); ok {
+	if escape, ok := findNonLatin1Escape(expr); ok {
 		return "", fmt.Errorf("invalid escape %s: regular expressions match bytes, so the value must not exceed 255",
 			escape)
 	}
 	expr = bytesToRunes(expr)
 	if _, err := syntax.Parse(expr, syntax.Perl); err != nil {
-		return "", fmt.Errorf("error parsing regexp: %w", trimParseError(err))
+		return "", fmt.Errorf("error parsing regexp: %w", trimRegexpErrorPrefix(err))
 	}
 	return expandCaseFolding(expr)
 }
 
 // trimParseError removes the "error parsing regexp" prefix from a regexp syntax
 // error.
-func trimParseError(err error) error {
+func trimRegexpErrorPrefix(err error) error {
 	var e *syntax.Error
 	if errors.As(err, &e) {
 		return fmt.Errorf("%s: `%s`", e.Code, e.Expr)
@@ -76,7 +76,7 @@ func isASCII(s string) bool {
 
 // findWideEscape returns the first escape in expr whose value does not fit in a
 // byte, such as \x{100}. It returns false if there is none.
-func findWideEscape(expr string) (string, bool) {
+func findNonLatin1Escape(expr string) (string, bool) {
 	for i := 0; i+1 < len(expr); i++ {
 		if expr[i] != '\\' {
 			continue
@@ -112,9 +112,9 @@ func matchLatin1(re *regexp.Regexp, v string) bool {
 	}
 	r := latin1ReaderPool.Get().(*latin1Reader)
 	defer latin1ReaderPool.Put(r)
-	r.rest = v
+	r.unread = v
 	matched := re.MatchReader(r)
-	r.rest = "" // do not retain request data
+	r.unread = "" // do not retain request data
 	return matched
 }
 
@@ -122,13 +122,13 @@ var latin1ReaderPool = sync.Pool{New: func() any { return new(latin1Reader) }}
 
 // A latin1Reader is an io.RuneReader that returns each byte of a string as one
 // rune.
-type latin1Reader struct{ rest string }
+type latin1Reader struct{ unread string }
 
 func (r *latin1Reader) ReadRune() (rune, int, error) {
-	if r.rest == "" {
+	if r.unread == "" {
 		return 0, 0, io.EOF
 	}
-	c := r.rest[0]
-	r.rest = r.rest[1:]
+	c := r.unread[0]
+	r.unread = r.unread[1:]
 	return rune(c), 1, nil
 }

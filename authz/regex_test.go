@@ -179,7 +179,7 @@ func TestEscapeAndClassLength(t *testing.T) {
 		`[[:digit:]-[:alpha:]] ]`, `[ad-[:a:] ]`,
 	} {
 		piece, rest, _ := strings.Cut(row, " ")
-		length := classLen
+		length := charClassLen
 		if piece[0] == '\\' {
 			length = escapeLen
 		}

@@ -11,7 +11,7 @@ import (
 // simplify returns a validated copy of c without the redundant nesting that is
 // common in generated policies, such as an Or that contains a single And with a
 // single clause.
-func simplify(c Clause) (Clause, error) {
+func simplifyClause(c Clause) (Clause, error) {
 	if isNil(c) {
 		return nil, errors.New("nil clause")
 	}
@@ -20,13 +20,13 @@ func simplify(c Clause) (Clause, error) {
 		return c, nil
 	case And:
 		if len(c) == 1 {
-			return simplify(c[0])
+			return simplifyClause(c[0])
 		}
-		parts, err := simplifyAll(c)
+		parts, err := simplifyClauses(c)
 		if err != nil {
 			return nil, err
 		}
-		switch parts = slices.DeleteFunc(parts, isAlways); len(parts) {
+		switch parts = slices.DeleteFunc(parts, isAlwaysClause); len(parts) {
 		case 0:
 			return Always{}, nil
 		case 1:
@@ -35,27 +35,27 @@ func simplify(c Clause) (Clause, error) {
 		return And(parts), nil
 	case Or:
 		if len(c) == 1 {
-			return simplify(c[0])
+			return simplifyClause(c[0])
 		}
-		parts, err := simplifyAll(c)
+		parts, err := simplifyClauses(c)
 		switch {
 		case err != nil:
 			return nil, err
-		case slices.ContainsFunc(parts, isAlways):
+		case slices.ContainsFunc(parts, isAlwaysClause):
 			return Always{}, nil
 		}
 		return Or(parts), nil
 	case *Not:
-		inner, err := simplify(c.Clause)
+		inner, err := simplifyClause(c.Clause)
 		return &Not{inner}, err
 	}
 	return simplifyLeaf(c)
 }
 
-func simplifyAll(parts []Clause) ([]Clause, error) {
+func simplifyClauses(parts []Clause) ([]Clause, error) {
 	simple := make([]Clause, 0, len(parts))
 	for _, part := range parts {
-		part, err := simplify(part)
+		part, err := simplifyClause(part)
 		if err != nil {
 			return nil, err
 		}
@@ -70,7 +70,7 @@ func isNil(v any) bool {
 	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
 }
 
-func isAlways(c Clause) bool {
+func isAlwaysClause(c Clause) bool {
 	_, ok := c.(Always)
 	return ok
 }

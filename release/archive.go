@@ -12,7 +12,7 @@ import (
 
 // writeArchives writes an archive for each target, containing the binary and
 // docs.
-func (r *release) writeArchives(docs []document) error {
+func (r *release) writeArchives(docs []bundledFile) error {
 	for _, t := range r.targets {
 		binary, err := os.ReadFile(r.binaryPath(t))
 		if err != nil {
@@ -37,7 +37,7 @@ func (r *release) writeArchives(docs []document) error {
 // forEachArchiveFile calls add for the binary and for each document that
 // belongs in an archive.
 func forEachArchiveFile(
-	binaryName string, binary []byte, docs []document, add func(name string, mode fs.FileMode, data []byte) error,
+	binaryName string, binary []byte, docs []bundledFile, add func(name string, mode fs.FileMode, data []byte) error,
 ) error {
 	err := add(binaryName, 0o755, binary)
 	for _, d := range docs {
@@ -48,7 +48,7 @@ func forEachArchiveFile(
 	return err
 }
 
-func (r *release) packTarball(dir, binaryName string, binary []byte, docs []document) ([]byte, error) {
+func (r *release) packTarball(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
 	var plain bytes.Buffer
 	w := tar.NewWriter(&plain)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
@@ -67,7 +67,7 @@ func (r *release) packTarball(dir, binaryName string, binary []byte, docs []docu
 	return r.gzipBytes(plain.Bytes())
 }
 
-func (r *release) packZip(dir, binaryName string, binary []byte, docs []document) ([]byte, error) {
+func (r *release) packZip(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {

@@ -13,7 +13,7 @@ import (
 )
 
 // writeDebPackages writes a Debian package for each Linux architecture.
-func (r *release) writeDebPackages(docs []document) error {
+func (r *release) writeDebPackages(docs []bundledFile) error {
 	// nfpm reads package contents from disk.
 	dir := filepath.Join(r.workDir, "package")
 	var contents files.Contents
@@ -39,7 +39,7 @@ func (r *release) writeDebPackages(docs []document) error {
 				"\"waypoint preflight\".",
 			Overridables: nfpm.Overridables{
 				Contents: append(files.Contents{
-					r.packageFile(r.binaryPath(target{"linux", arch}), "/usr/bin/waypoint", 0o755),
+					r.packageFile(r.binaryPath(targetPlatform{"linux", arch}), "/usr/bin/waypoint", 0o755),
 				}, contents...),
 			},
 		})

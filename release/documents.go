@@ -19,7 +19,7 @@ import (
 )
 
 // A document is a file that is shipped with the binary.
-type document struct {
+type bundledFile struct {
 	archivePath string // path within a release archive
 	installPath string // path in a Debian package; may be empty
 	data        []byte
@@ -27,14 +27,14 @@ type document struct {
 
 // collectDocuments returns the README, man pages, shell completions and license
 // texts that are shipped with the binary.
-func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
-	var all []document
+func (r *release) collectDocuments(ctx context.Context) ([]bundledFile, error) {
+	var all []bundledFile
 	for _, name := range []string{"LICENSE", "README.md"} {
 		data, err := os.ReadFile(filepath.Join(r.checkoutDir, name))
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, document{archivePath: name, data: absolutizeLinks(data, r.version)})
+		all = append(all, bundledFile{archivePath: name, data: absolutizeLinks(data, r.version)})
 	}
 	// Build a binary for this machine to generate the man pages and
 	// completions.
@@ -60,8 +60,8 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, document{"man/" + f.Name(), "", page},
-			document{"", "/usr/share/man/man1/" + f.Name() + ".gz", packed})
+		all = append(all, bundledFile{"man/" + f.Name(), "", page},
+			bundledFile{"", "/usr/share/man/man1/" + f.Name() + ".gz", packed})
 	}
 	for _, c := range []struct{ shell, archive, system string }{
 		{"bash", "waypoint.bash", "/usr/share/bash-completion/completions/waypoint"},
@@ -73,13 +73,13 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, document{"completions/" + c.archive, c.system, []byte(script)})
+		all = append(all, bundledFile{"completions/" + c.archive, c.system, []byte(script)})
 	}
 	licenses, err := r.thirdPartyLicenses(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return append(all, document{
+	return append(all, bundledFile{
 		"THIRD-PARTY-LICENSES", "/usr/share/doc/gowaypoint/copyright", append(slices.Clone(all[0].data), licenses...),
 	}), nil
 }
@@ -124,7 +124,7 @@ var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice)`)
 
 // licenseFiles returns the license and notice files of each of the modules,
 // keyed by module path.
-func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]document, error) {
+func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]bundledFile, error) {
 	args := []string{"go", "mod", "download", "-json"}
 	for _, m := range modules {
 		args = append(args, m.Path+"@"+m.Version)
@@ -143,7 +143,7 @@ func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (ma
 		}
 		dirs[m.Path] = m.Dir
 	}
-	out := map[string][]document{}
+	out := map[string][]bundledFile{}
 	for _, m := range modules {
 		names, err := os.ReadDir(dirs[m.Path])
 		if err != nil {
@@ -160,7 +160,7 @@ func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (ma
 			if err != nil {
 				return nil, err
 			}
-			out[m.Path] = append(out[m.Path], document{archivePath: f.Name(), data: text})
+			out[m.Path] = append(out[m.Path], bundledFile{archivePath: f.Name(), data: text})
 		}
 	}
 	return out, nil

@@ -36,11 +36,11 @@ func TestDetectLicense(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := detectLicense([]document{{data: apache},
+	if got := detectLicense([]bundledFile{{data: apache},
 		{data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
 		t.Error(got)
 	}
-	if got := detectLicense([]document{{data: []byte("All rights reserved.")}}); got != "" {
+	if got := detectLicense([]bundledFile{{data: []byte("All rights reserved.")}}); got != "" {
 		t.Error(got)
 	}
 }

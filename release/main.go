@@ -44,39 +44,39 @@ type release struct {
 	workDir     string // temporary directory for this run
 	version     string
 	date        time.Time
-	targets     []target
+	targets     []targetPlatform
 }
 
 // A target is a platform for which a binary is built.
-type target struct{ os, arch string }
+type targetPlatform struct{ os, arch string }
 
 // allTargets lists the platforms of a full release.
-var allTargets = []target{
+var allTargetPlatforms = []targetPlatform{
 	{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"},
 }
 
-func (t target) String() string { return t.os + "/" + t.arch }
+func (t targetPlatform) String() string { return t.os + "/" + t.arch }
 
 // parseTargets parses a comma-separated list of platforms and returns them in
 // the order of [allTargets]. An empty list selects all platforms.
-func parseTargets(list string) ([]target, error) {
+func parseTargets(list string) ([]targetPlatform, error) {
 	if list == "" {
-		return allTargets, nil
+		return allTargetPlatforms, nil
 	}
 	names := strings.Split(list, ",")
-	var out []target
-	for _, t := range allTargets {
+	var out []targetPlatform
+	for _, t := range allTargetPlatforms {
 		if slices.Contains(names, t.String()) {
 			out = append(out, t)
 		}
 	}
 	if len(out) != len(names) {
-		return nil, fmt.Errorf("invalid -platforms %s: supported platforms are %v", list, allTargets)
+		return nil, fmt.Errorf("invalid -platforms %s: supported platforms are %v", list, allTargetPlatforms)
 	}
 	return out, nil
 }
 
-func run(ctx context.Context, targets []target, root, out, version string) error {
+func run(ctx context.Context, targets []targetPlatform, root, out, version string) error {
 	if version == "" {
 		return errors.New("-version is required")
 	}
@@ -150,11 +150,11 @@ func (r *release) runCommand(ctx context.Context, env []string, args ...string) 
 	return out.String(), nil
 }
 
-func (r *release) binaryPath(t target) string {
+func (r *release) binaryPath(t targetPlatform) string {
 	return filepath.Join(r.workDir, t.os+"_"+t.arch, t.binaryName())
 }
 
-func (t target) binaryName() string {
+func (t targetPlatform) binaryName() string {
 	if t.os == "windows" {
 		return "waypoint.exe"
 	}
@@ -185,7 +185,7 @@ func (r *release) writeImage(ctx context.Context) error {
 	// Docker's older image store gives the name to the last image. Put amd64
 	// last, because most Docker hosts use it.
 	for _, arch := range slices.Backward(linuxArchitectures(r.targets)) {
-		args = append(args, "-binary", r.binaryPath(target{"linux", arch}))
+		args = append(args, "-binary", r.binaryPath(targetPlatform{"linux", arch}))
 	}
 	_, err := r.runCommand(ctx, nil, args...)
 	return err
@@ -193,7 +193,7 @@ func (r *release) writeImage(ctx context.Context) error {
 
 // linuxArchitectures returns the architectures of the Linux platforms in
 // targets. Packages and the image are built for these.
-func linuxArchitectures(targets []target) (names []string) {
+func linuxArchitectures(targets []targetPlatform) (names []string) {
 	for _, t := range targets {
 		if t.os == "linux" {
 			names = append(names, t.arch)

@@ -85,7 +85,7 @@ const minLicenseCoverage = 60
 
 // detectLicense returns the licenses that a module's files declare, as an SPDX
 // expression. It returns "" if it recognizes none.
-func detectLicense(files []document) string {
+func detectLicense(files []bundledFile) string {
 	var all []string
 	for _, f := range files {
 		found := licensecheck.Scan(f.data)

@@ -26,7 +26,7 @@ func releaseArtifact(t *testing.T, name string) (file, version string) {
 // releasedTargets returns the platforms of the release under test. They are
 // read from RELEASE_PLATFORMS, which has the value that was passed to
 // -platforms.
-func releasedTargets(t *testing.T) []target {
+func releasedTargets(t *testing.T) []targetPlatform {
 	t.Helper()
 	targets, err := parseTargets(os.Getenv("RELEASE_PLATFORMS"))
 	if err != nil {

@@ -24,7 +24,7 @@ import (
 func TestDestinationLabelsFromBaggage(t *testing.T) {
 	for _, propagate := range []bool{true, false} {
 		m := newSampleMesh(t)
-		m.baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=told,service.name=told,service.version=v9"
+		m.podBaggageHeader = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=told,service.name=told,service.version=v9"
 		m.ads.mu.Lock()
 		var l listenerv3.Listener
 		err := m.ads.resources[xdsclient.TypeListener]["connect_originate"].UnmarshalTo(&l)
@@ -38,12 +38,12 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		a, err := anypb.New(&tcp)
 		testutil.NoError(t, err)
 		last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
-		m.ads.set("connect_originate", &l)
-		m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-		m.setEndpoints(httpCluster, podV1+":5000")
-		m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+		m.ads.setResource("connect_originate", &l)
+		m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+		m.setEndpoints(httpClusterName, podV1IP+":5000")
+		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		for _, c := range []*http.Client{
-			m.newClient("sleep").http1Client(httpVIP), m.newClient("sleep").http2Client(httpVIP),
+			m.newHBONEClient("sleep").http1Client(httpServiceAddr), m.newHBONEClient("sleep").http2Client(httpServiceAddr),
 		} {
 			for range 2 {
 				if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {

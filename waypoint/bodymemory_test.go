@@ -31,7 +31,7 @@ import (
 )
 
 // A bufferingCase is a configuration that makes the proxy buffer bodies.
-type bufferingCase struct {
+type bodyBufferingCase struct {
 	name      string
 	configure func(*testMesh)
 	// buffersResponse is true if the response body is buffered instead of the
@@ -39,29 +39,31 @@ type bufferingCase struct {
 	buffersResponse bool
 	// bestEffort is true if requests continue when the memory budget is
 	// exhausted.
-	bestEffort bool
+	continuesOverBudget bool
 }
 
-func bufferingCases(t *testing.T) []bufferingCase {
+func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 	with := func(config proto.Message, json string) func(*testMesh) {
 		filtertest.ParseJSON(t, config, json)
-		return func(m *testMesh) { m.prependFilter("holder", config) }
+		return func(m *testMesh) { m.prependHTTPFilter("holder", config) }
 	}
 	script := func(code string) func(*testMesh) {
-		return func(m *testMesh) { m.prependFilter("lua", luaScript(code)) }
+		return func(m *testMesh) { m.prependHTTPFilter("lua", luaScript(code)) }
 	}
-	plugin := func(m *testMesh) { m.prependFilter("wasm", wasmFilter("hold", moduleFile("wat/hold-body.wasm"))) }
+	plugin := func(m *testMesh) {
+		m.prependHTTPFilter("wasm", wasmFilter("hold", wasmModuleFileSource("wat/hold-body.wasm")))
+	}
 	processor := func(mode, fields string) func(*testMesh) {
 		return func(m *testMesh) {
-			m.addProcessor(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` +
+			m.addExtProcFilter(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` +
 				mode + `}` + fields)
 		}
 	}
 	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*testMesh) {
 		return func(m *testMesh) {
 			m.extensions = append(m.extensions, newMiddlewareExtension("hold", handle))
-			m.pushPlugin("oci://gowaypoint.invalid/hold", "")
-			m.editMainListener(withPlugin)
+			m.pushWasmPluginConfig("oci://gowaypoint.invalid/hold", "")
+			m.editMainListener(addWasmPluginFilter)
 		}
 	}
 	transcoder := func(streaming bool) func(*testMesh) {
@@ -71,13 +73,13 @@ func bufferingCases(t *testing.T) []bufferingCase {
 				"clientStreaming": %[1]t, "serverStreaming": %[1]t}]}]}]}`, streaming)))
 		testutil.NoError(t, err)
 		return func(m *testMesh) {
-			m.prependFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
+			m.prependHTTPFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
 				AutoMapping: true, Services: []string{"hello.Shop"},
 				DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set},
 			})
 		}
 	}
-	return []bufferingCase{
+	return []bodyBufferingCase{
 		{name: "buffer", configure: with(&bufferv3.Buffer{}, `{"max_request_bytes": 4000000}`)},
 		{name: "ext_authz", configure: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
 			"with_request_body": {"max_request_bytes": 2000000}, "grpc_service": {"envoy_grpc": {"cluster_name": "a"}}}`)},
@@ -96,9 +98,9 @@ func bufferingCases(t *testing.T) []bufferingCase {
 			name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
-		{name: "ext_proc streamed", bestEffort: true,
+		{name: "ext_proc streamed", continuesOverBudget: true,
 			configure: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
-		{name: "ext_proc observing", bestEffort: true,
+		{name: "ext_proc observing", continuesOverBudget: true,
 			configure: processor(`"request_body_mode": "STREAMED"`,
 				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
 		{name: "transcoder request", configure: transcoder(false)},
@@ -114,8 +116,8 @@ func bufferingCases(t *testing.T) []bufferingCase {
 			configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
 			})},
-		{name: "retries", bestEffort: true, configure: func(m *testMesh) {
-			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		{name: "retries", continuesOverBudget: true, configure: func(m *testMesh) {
+			m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					for _, r := range host.GetRoutes() {
 						r.GetRoute().RetryPolicy = &routev3.RetryPolicy{RetryOn: "5xx"}
@@ -129,7 +131,7 @@ func bufferingCases(t *testing.T) []bufferingCase {
 // liveHeapAndStacks returns the number of bytes in use by live heap objects and
 // goroutine stacks. The garbage collector counts all allocations during a cycle
 // as live, so those are subtracted.
-func liveHeapAndStacks() int64 {
+func liveHeapAndStackBytes() int64 {
 	read := func(name string) int64 {
 		sample := []metrics.Sample{{Name: name}}
 		metrics.Read(sample)
@@ -152,12 +154,12 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	// starts like a gRPC message.
 	upload := append([]byte(`[{"a":"`), make([]byte, size)...)[:size]
 	download := append(binary.BigEndian.AppendUint32([]byte{0}, size), make([]byte, size)...)[:size]
-	for _, holder := range bufferingCases(t) {
+	for _, holder := range bodyBufferingCases(t) {
 		t.Run(holder.name, func(t *testing.T) {
-			m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 			m.windowBudget, m.disableFailureLog = budget, true
 			var sent, failed atomic.Int32
-			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, _ = io.Copy(io.Discard, r.Body); holder.buffersResponse {
 					w.Header().Set("Content-Type", "application/grpc")
 					_, _ = w.Write(download)
@@ -166,20 +168,20 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					<-r.Context().Done()
 				}
 			})))
-			m.setEndpoints(httpCluster, podV1+":5000")
-			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 				}
 			}))
 			holder.configure(m)
-			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			client, before := m.newClient("sleep"), liveHeapAndStacks()
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client, before := m.newHBONEClient("sleep"), liveHeapAndStackBytes()
 
 			var running sync.WaitGroup
 			var conns []net.Conn
 			for range clients {
-				conn, err := client.openTunnel(httpVIP)
+				conn, err := client.openTunnel(httpServiceAddr)
 				testutil.NoError(t, err)
 				conns = append(conns, conn)
 			}
@@ -212,9 +214,9 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			}
 			var peak int64
 			testutil.Eventually(t, "the peers to stall", func() error {
-				done := sent.Load() == clients && m.server.BufferBudget().Queued() == 0
-				if peak = max(peak, liveHeapAndStacks()-before); !done ||
-					!holder.bestEffort && failed.Load() < clients/2 {
+				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
+				if peak = max(peak, liveHeapAndStackBytes()-before); !done ||
+					!holder.continuesOverBudget && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -232,11 +234,11 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			testutil.Eventually(t, "the release of memory and goroutines", func() error {
 				// Lua states are kept for the next request.
 				const luaStates = 2 << 20
-				held, heap := m.server.BufferBudget().Held(), liveHeapAndStacks()-before
+				held, heap := m.server.BufferBudget().HeldBytes(), liveHeapAndStackBytes()-before
 				if held > 0 && !strings.HasPrefix(holder.name, "Lua") || held > luaStates || heap > budget/2 {
 					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)
 				}
-				if active, queued := m.server.ActiveRequests(), m.server.BufferBudget().Queued(); active+queued > 0 {
+				if active, queued := m.server.ActiveRequests(), m.server.BufferBudget().QueuedBytes(); active+queued > 0 {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
 				return checkNoGoroutinesIn(

@@ -16,10 +16,10 @@ import (
 // reject the certificate. A new certificate makes the proxy ready again.
 func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	t.Parallel() // mostly waits
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	replace := func(life time.Duration) time.Time {
 		t.Helper()
 		cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", life)
@@ -32,7 +32,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	testutil.Eventually(t, "not ready", func() error {
 		if now := time.Now(); m.server.Ready() == nil {
 			ready = now
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})

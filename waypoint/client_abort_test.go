@@ -29,7 +29,7 @@ import (
 // Interference is possible because the connection to a pod is shared, and pods
 // count resets.
 func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	backend := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id := r.Header.Get("X-Id")
 		switch r.Header.Get("X-Mode") {
@@ -69,16 +69,16 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 		b, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(w, "%s:%s", id, b)
 	})
-	m.startHBONEPod(podV1, httpApp(backend))
-	m.startHBONEPod(podV2, httpApp(backend))
-	m.setEndpoints(httpCluster, podV1+":5000", podV2+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHBONEPod(podV1IP, httpConnHandler(backend))
+	m.startHBONEPod(podV2IP, httpConnHandler(backend))
+	m.setEndpoints(httpClusterName, podV1IP+":5000", podV2IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	pushed := make(chan bool)
 	defer func() { <-pushed }()
 	go func() {
 		defer close(pushed)
 		for i := range 20 {
-			m.editMainListener(denyRequests(t, fmt.Sprint("/elsewhere/", i)))
+			m.editMainListener(denyRequestsEdit(t, fmt.Sprint("/elsewhere/", i)))
 			time.Sleep(100 * time.Millisecond) // time for a few hundred requests
 		}
 	}()
@@ -144,7 +144,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	raw := func(c *hboneClient) {
 		defer wg.Done()
 		for time.Now().Before(end) {
-			conn, err := c.openTunnel(httpVIP)
+			conn, err := c.openTunnel(httpServiceAddr)
 			if errors.Is(err, h2.ErrOutputBlocked) || errors.Is(err, h2.ErrTooManyStreams) {
 				time.Sleep(time.Millisecond)
 				continue
@@ -190,15 +190,15 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	}
 	var clients []*hboneClient
 	for i := range 4 {
-		cl := m.newClient(fmt.Sprintf("polite%d", i))
+		cl := m.newHBONEClient(fmt.Sprintf("polite%d", i))
 		wg.Add(2)
-		go polite(cl.http1Client(httpVIP))
-		go polite(cl.http2Client(httpVIP))
-		rc := m.newClient(fmt.Sprintf("rude%d", i))
+		go polite(cl.http1Client(httpServiceAddr))
+		go polite(cl.http2Client(httpServiceAddr))
+		rc := m.newHBONEClient(fmt.Sprintf("rude%d", i))
 		clients = append(clients, cl, rc)
 		wg.Add(2)
-		go rude(rc.http1Client(httpVIP))
-		go rude(rc.http2Client(httpVIP))
+		go rude(rc.http1Client(httpServiceAddr))
+		go rude(rc.http2Client(httpServiceAddr))
 		wg.Add(1)
 		go raw(rc)
 	}
@@ -209,12 +209,12 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	for _, c := range clients {
 		c.conn.Close(nil)
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
+	testutil.Eventually(t, "nothing is left of it all", m.checkGaugesZero)
 }
 
 // checkIdle returns an error if any gauge of in-flight requests, connections or
 // buffered bytes is not zero.
-func (m *testMesh) checkIdle() error {
+func (m *testMesh) checkGaugesZero() error {
 	var b strings.Builder
 	if err := m.server.Registry().WriteProxy(&b); err != nil {
 		return err

@@ -25,8 +25,8 @@ import (
 // if more data arrives for that client.
 func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	t.Parallel()
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		defer func() { _ = c.Close() }()
 		in := bufio.NewReader(c)
 		first, err := in.Peek(5)
@@ -37,7 +37,7 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 			_, _ = io.Copy(c, in) // until the client closes
 			return
 		}
-		httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch r.URL.Path {
 			case "/hello/slow":
 				time.Sleep(50 * time.Millisecond)
@@ -60,14 +60,14 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 			}
 			_, _ = io.Copy(io.Discard, r.Body)
 			_, _ = io.WriteString(w, "done")
-		}))(&bufferedConn{Conn: c, in: in})
+		}))(&bufferedConn{Conn: c, reader: in})
 		<-t.Context().Done() // the server closes c
 	})
 	for port, kind := range map[string]string{"5000": "http", "6000": "http", "7000": "http", "9000": "tcp"} {
-		m.setEndpoints("inbound-vip|"+port+"|"+kind+"|helloworld.default.svc.cluster.local", podV1+":"+port)
+		m.setEndpoints("inbound-vip|"+port+"|"+kind+"|helloworld.default.svc.cluster.local", podV1IP+":"+port)
 	}
-	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1+":7000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1IP+":7000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 
 	const (
 		get     = "GET /hello%s HTTP/1.1\r\nHost: helloworld\r\n\r\n"
@@ -102,8 +102,8 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 		},
 		{when: "after some bytes", bytes: "bytes", response: ""},
 	} {
-		for _, to := range []string{httpVIP, grpcVIP, sniffedVIP, tcpVIP} {
-			if sent.response != "" && to == tcpVIP && strings.Contains(sent.when, "HTTP/2") {
+		for _, to := range []string{httpServiceAddr, grpcServiceAddr, sniffedServiceAddr, tcpServiceAddr} {
+			if sent.response != "" && to == tcpServiceAddr && strings.Contains(sent.when, "HTTP/2") {
 				continue // the pod's response is unpredictable
 			}
 			t.Run(sent.when+" to "+to, func(t *testing.T) {
@@ -120,16 +120,16 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 // holds the connection's first bytes.
 type bufferedConn struct {
 	net.Conn
-	in *bufio.Reader
+	reader *bufio.Reader
 }
 
-func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
+func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 // sendAndDisconnect writes bytes to a new tunnel, waits for response if it is
 // not empty, and then disconnects as ztunnel would. It returns an error if the
 // waypoint ends the tunnel in a way that ztunnel logs as an error.
 func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) error {
-	s, err := m.newClient("sleep").conn.Open()
+	s, err := m.newHBONEClient("sleep").conn.Open()
 	testutil.NoError(t, err)
 	tunnel, err := hbone.Connect(context.Background(), s, to, nil, false)
 	testutil.NoError(t, err)

@@ -24,7 +24,7 @@ import (
 // access log, and the other makes a port fail closed.
 func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
 		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
 		testutil.NoError(t, err)
@@ -34,13 +34,13 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	}))
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	before := m.server.Report()
-	m.setEndpoints(httpCluster, podV2+":5000")
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	before := m.server.SupportReport()
+	m.setEndpoints(httpClusterName, podV2IP+":5000")
 	testutil.Eventually(t, "the push is in force", func() error {
-		if m.server.Report() == before {
+		if m.server.SupportReport() == before {
 			return fmt.Errorf("it is not")
 		}
 		return nil

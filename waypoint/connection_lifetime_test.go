@@ -32,19 +32,19 @@ import (
 type fakeZtunnel struct {
 	replicas []*testMesh
 
-	mu        sync.Mutex
-	current   *hboneClient
-	dialCount int
+	mu           sync.Mutex
+	activeClient *hboneClient
+	dialCount    int
 }
 
 func (n *fakeZtunnel) currentClient() *hboneClient {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.current == nil || !n.current.conn.CanOpen() {
-		n.current = n.replicas[n.dialCount%len(n.replicas)].newClient("sleep")
+	if n.activeClient == nil || !n.activeClient.conn.CanOpen() {
+		n.activeClient = n.replicas[n.dialCount%len(n.replicas)].newHBONEClient("sleep")
 		n.dialCount++
 	}
-	return n.current
+	return n.activeClient
 }
 
 // openTunnel opens a tunnel to the HTTP port. It retries if the selected
@@ -52,7 +52,7 @@ func (n *fakeZtunnel) currentClient() *hboneClient {
 // that case.
 func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
 	for {
-		c, err := n.currentClient().openTunnel(httpVIP)
+		c, err := n.currentClient().openTunnel(httpServiceAddr)
 		if !errors.Is(err, h2.ErrGoAway) && !errors.Is(err, h2.ErrClosed) {
 			return c, err
 		}
@@ -80,9 +80,9 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			release := make(chan struct{})
 			var served [2]atomic.Int64
 			for i := range served {
-				m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+				m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 				m.connLifetime = life
-				m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					served[i].Add(1)
 					if r.URL.Path == "/hello/long" {
 						w.WriteHeader(http.StatusOK)
@@ -91,8 +91,8 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 					}
 					fmt.Fprint(w, "done")
 				})))
-				m.setEndpoints(httpCluster, podV1+":5000")
-				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				m.setEndpoints(httpClusterName, podV1IP+":5000")
+				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				n.replicas = append(n.replicas, m)
 			}
 			long, err := n.httpClient().Get("http://helloworld:5000/hello/long")
@@ -172,7 +172,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 			}
 		}
 	}
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.connLifetime = compiled.ConnectionLifetime{MaxRequests: 1}
 	m.editListener("connect_terminate", options(func(o *corev3.HttpProtocolOptions) {
@@ -181,7 +181,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	m.editMainListener(options(func(o *corev3.HttpProtocolOptions) {
 		o.MaxRequestsPerConnection = wrapperspb.UInt32(3)
 	}))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 
 	get := func(c *http.Client) (closed bool, err error) {
 		resp, err := c.Get("http://helloworld:5000/hello")
@@ -191,9 +191,9 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 		_, err = io.Copy(io.Discard, resp.Body)
 		return resp.Close, errors.Join(err, resp.Body.Close())
 	}
-	cl := m.newClient("sleep")
+	cl := m.newHBONEClient("sleep")
 	for i := range 4 {
-		c := cl.http1Client(httpVIP)
+		c := cl.http1Client(httpServiceAddr)
 		for k := range 3 {
 			closed, err := get(c)
 			testutil.NoError(t, err)
@@ -205,10 +205,10 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	if !cl.conn.CanOpen() {
 		t.Fatal("the connection has ended before its fifth tunnel")
 	}
-	doRequest(t, cl.http1Client(httpVIP), "GET", "http://helloworld:5000/hello", "")
+	doRequest(t, cl.http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello", "")
 	testutil.Eventually(t, "GOAWAY after the fifth tunnel", func() error {
 		if cl.conn.CanOpen() {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -223,8 +223,8 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	m.editMainListener(aged)
 	// Retry until the new limits are active.
 	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error {
-		cl := m.newClient("sleep")
-		c := cl.http1Client(httpVIP)
+		cl := m.newHBONEClient("sleep")
+		c := cl.http1Client(httpServiceAddr)
 		// The connection may expire before its first tunnel opens.
 		if _, err := get(c); err != nil {
 			return err
@@ -232,7 +232,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 		time.Sleep(60 * time.Millisecond)
 		closed, err := get(c)
 		if err == nil && (!closed || cl.conn.CanOpen()) {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return err
 	})

@@ -45,8 +45,8 @@ func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 		host.Routes = slices.Insert(host.GetRoutes(), 0, directResponse(false, 401), directResponse(true, 403))
 		testutil.NoError(t, config.MarshalFrom(&h))
 	})
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	_, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	_, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	if status := (*hbone.StatusError)(nil); !errors.As(err, &status) || status.Status != 403 {
 		t.Errorf("got %v, want 403", err)
 	}

@@ -108,7 +108,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		"%COMMON_DURATION(US_RX_BEG:US_RX_END:ns)%\n"
 	const format = "%DYNAMIC_METADATA(authz:policy)% %DYNAMIC_METADATA(authz:rule)% " +
 		"%CEL(metadata.filter_metadata['authz'].result)%: %DYNAMIC_METADATA(authz:reason)%\n"
-	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{
 			fileAccessLog(t, stock, istioAccessLogFormat), fileAccessLog(t, custom, format),
 			fileAccessLog(t, timed, times),
@@ -118,18 +118,18 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	}))
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
-	web := c.http1Client(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	web := c.http1Client(httpServiceAddr)
 	if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello", ""); s != 200 {
 		t.Fatal(s)
 	}
 	if s, _ := doRequest(t, web, http.MethodPost, "http://helloworld:5000/hello?token=x", "abc"); s != 403 {
 		t.Fatal(s)
 	}
-	if conn, err := c.openTunnel(tcpVIP); err == nil {
+	if conn, err := c.openTunnel(tcpServiceAddr); err == nil {
 		_, _ = io.ReadAll(conn) // ends with the denial
 		_ = conn.Close()
 	}
@@ -159,8 +159,8 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	testutil.Eventually(t, "the log of denials", func() error {
 		for _, want := range []string{
 			`msg="request denied" request="POST /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="` +
-				strings.ReplaceAll(reason, `"`, `\"`) + `" destination=` + httpVIP + " request_id=",
-			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matched: no policy has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpVIP,
+				strings.ReplaceAll(reason, `"`, `\"`) + `" destination=` + httpServiceAddr + " request_id=",
+			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matched: no policy has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpServiceAddr,
 		} {
 			if !strings.Contains(log.String(), want) {
 				return fmt.Errorf("no %s in\n%s", want, log.String())
@@ -189,13 +189,13 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "log")
-	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, istioAccessLogFormat)}
 	}))
 	m.logDenialReasons = true
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	web := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	web := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 	}

@@ -27,13 +27,13 @@ import (
 )
 
 // A featureKind classifies a configFeature by how the waypoint handles it.
-type featureKind uint8
+type featureSupportKind uint8
 
 const (
-	featureSupported   featureKind = iota
-	featureUnsupported             // not supported, and could deny requests
-	featureIgnored                 // not supported, but affects no decision
-	featureInvalid                 // Envoy would also reject it
+	featureSupported   featureSupportKind = iota
+	featureUnsupported                    // not supported, and could deny requests
+	featureIgnored                        // not supported, but affects no decision
+	featureInvalid                        // Envoy would also reject it
 )
 
 // A configFeature is a filter, route or setting that a random configuration may
@@ -41,18 +41,18 @@ const (
 // filter.
 type configFeature struct {
 	name             string
-	kind             featureKind
+	kind             featureSupportKind
 	editHCM          func(*hcmv3.HttpConnectionManager)
 	newNetworkFilter func() *listenerv3.Filter
-	effect           featureEffect
+	effect           inFlightEffect
 }
 
 // A featureEffect describes how adding a configFeature affects in-flight
 // requests.
-type featureEffect uint8
+type inFlightEffect uint8
 
 const (
-	effectOther featureEffect = iota
+	effectOther inFlightEffect = iota
 	// effectGuard marks a filter that could reject requests. callCounts counts
 	// its calls.
 	effectGuard
@@ -64,7 +64,7 @@ const (
 
 // namesWithEffect returns the names of the features in s that have one of the
 // given effects.
-func (s featureList) namesWithEffect(effects ...featureEffect) (names []string) {
+func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.effect) {
 			names = append(names, p.name)
@@ -75,11 +75,11 @@ func (s featureList) namesWithEffect(effects ...featureEffect) (names []string) 
 
 // A featureList is the configuration of a service. It lists the features in the
 // order in which they are applied.
-type featureList []*configFeature
+type configFeatureList []*configFeature
 
-func (s featureList) String() string { return strings.Join(s.names(nil), ", ") }
+func (s configFeatureList) String() string { return strings.Join(s.names(nil), ", ") }
 
-func (s featureList) names(exclude []featureKind) (names []string) {
+func (s configFeatureList) names(exclude []featureSupportKind) (names []string) {
 next:
 	for _, p := range s {
 		for _, k := range exclude {
@@ -94,11 +94,11 @@ next:
 
 // behaviorKey returns the joined names of the features in s that can affect a
 // response. It omits ignored and invalid features.
-func (s featureList) behaviorKey() string {
-	return strings.Join(s.names([]featureKind{featureIgnored, featureInvalid}), ", ")
+func (s configFeatureList) behaviorKey() string {
+	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
 
-func (s featureList) hasKind(kind featureKind) bool {
+func (s configFeatureList) hasKind(kind featureSupportKind) bool {
 	for _, p := range s {
 		if p.kind == kind {
 			return true
@@ -109,38 +109,38 @@ func (s featureList) hasKind(kind featureKind) bool {
 
 var serviceFeatures = []configFeature{
 	{"DENY /a", featureSupported,
-		httpFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
+		addHTTPFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
 			Rule: &matcherv3.PathMatcher_Path{
 				Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
 			}}}})), nil, effectOther},
 	{
-		"DENY POST", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
+		"DENY POST", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
 		nil, effectOther,
 	},
 	{
-		"DENY who=one", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))),
+		"DENY who=one", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))),
 		nil, effectOther,
 	},
 	{
-		"DENY who=two", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))),
+		"DENY who=two", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))),
 		nil, effectOther,
 	},
-	{"who=one", featureSupported, httpFilterEdit(setWhoHeaderFilter("one")), nil, effectRewrite},
-	{"who=two", featureSupported, httpFilterEdit(setWhoHeaderFilter("two")), nil, effectRewrite},
-	{"ext_authz", featureSupported, httpFilterEdit(extAuthzFilter()), nil, effectGuard},
-	{"first counter", featureSupported, httpFilterEdit(countingFilter("first counter")), nil, effectGuard},
-	{"second counter", featureSupported, httpFilterEdit(countingFilter("second counter")), nil, effectGuard},
+	{"who=one", featureSupported, addHTTPFilterEdit(xWhoHeaderFilter("one")), nil, effectRewrite},
+	{"who=two", featureSupported, addHTTPFilterEdit(xWhoHeaderFilter("two")), nil, effectRewrite},
+	{"ext_authz", featureSupported, addHTTPFilterEdit(extAuthzFilter()), nil, effectGuard},
+	{"first counter", featureSupported, addHTTPFilterEdit(countingFilter("first counter")), nil, effectGuard},
+	{"second counter", featureSupported, addHTTPFilterEdit(countingFilter("second counter")), nil, effectGuard},
 	{
 		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
 		nil, effectOther,
 	},
-	{"403 for /b", featureSupported, routeEdit("/b", directResponseRoute(403)), nil, effectOther},
+	{"403 for /b", featureSupported, addRouteEdit("/b", directResponseRoute(403)), nil, effectOther},
 	{
-		"redirect of /a", featureSupported, routeEdit("/a",
+		"redirect of /a", featureSupported, addRouteEdit("/a",
 			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
 		nil, effectOther,
 	},
-	{"403 for all", featureSupported, routeEdit("/", directResponseRoute(403)), nil, effectOther},
+	{"403 for all", featureSupported, addRouteEdit("/", directResponseRoute(403)), nil, effectOther},
 	{
 		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
 			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
@@ -148,16 +148,16 @@ var serviceFeatures = []configFeature{
 	},
 
 	{
-		"a transcoder", featureUnsupported, httpFilterEdit(emptyTypedStruct(
+		"a transcoder", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct(
 			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther,
 	},
 	{
-		"an external processor", featureUnsupported, httpFilterEdit(
+		"an external processor", featureUnsupported, addHTTPFilterEdit(
 			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther,
 	},
-	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
+	{"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
 	{
-		"OAuth", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
+		"OAuth", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
 		nil, effectOther,
 	},
 	{
@@ -168,22 +168,22 @@ var serviceFeatures = []configFeature{
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
 	}, nil, effectOther},
 	{
-		"an unknown action for /odd", featureUnsupported, routeEdit("/odd",
+		"an unknown action for /odd", featureUnsupported, addRouteEdit("/odd",
 			&routev3.Route{
 				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
 			}), nil, effectRouteOnly,
 	},
 	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
-		r := proto.CloneOf(firstHostRoutes(h)[len(firstHostRoutes(h))-1])
+		r := proto.CloneOf(firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1])
 		if r.GetRoute() != nil {
 			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
 			prependRoute(h, r)
 		}
 	}, nil, effectRouteOnly},
 
-	{"gRPC statistics", featureIgnored, httpFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
+	{"gRPC statistics", featureIgnored, addHTTPFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
 	{
-		"peer metadata", featureIgnored, httpFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
+		"peer metadata", featureIgnored, addHTTPFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
 		nil, effectOther,
 	},
 	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
@@ -199,26 +199,26 @@ var serviceFeatures = []configFeature{
 	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
 			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpCluster}}}})
+				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}}})
 	}, nil, effectOther},
 	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
-		r := proto.CloneOf(firstHostRoutes(h)[0])
+		r := proto.CloneOf(firstVirtualHostRoutes(h)[0])
 		r.Match = invalidRegexMatch
-		firstHostRoutes(h)[0] = r
+		firstVirtualHostRoutes(h)[0] = r
 	}, nil, effectOther},
 }
 
 // connectFeatures are the features for the connect_terminate listener, which
 // all tunnels pass through.
-var connectFeatures = []configFeature{
+var connectListenerFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
-		httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
 	{"DENY of tunnels to port 9000", featureSupported,
-		httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
 	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
-	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
+	{"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
 }
 
 var invalidRegexMatch = &routev3.RouteMatch{
@@ -229,15 +229,15 @@ func prefixMatch(p string) *routev3.RouteMatch {
 	return &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: p}}
 }
 
-func firstHostRoutes(h *hcmv3.HttpConnectionManager) []*routev3.Route {
+func firstVirtualHostRoutes(h *hcmv3.HttpConnectionManager) []*routev3.Route {
 	return h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes()
 }
 
 func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
-	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstHostRoutes(h)...)
+	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstVirtualHostRoutes(h)...)
 }
 
-func routeEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
+func addRouteEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(r)
 		r.Name, r.Match = path, prefixMatch(path)
@@ -261,7 +261,7 @@ func mustPackAny(m proto.Message) *anypb.Any {
 	return a
 }
 
-func httpFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
+func addHTTPFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		f := &hcmv3.HttpFilter{
 			Name:       string(config.ProtoReflect().Descriptor().Name()),
@@ -309,7 +309,7 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 
 // setWhoHeaderFilter returns a filter configuration that sets the x-who request
 // header to the given value.
-func setWhoHeaderFilter(who string) proto.Message {
+func xWhoHeaderFilter(who string) proto.Message {
 	return &mutationv3.HeaderMutation{
 		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
 			Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{

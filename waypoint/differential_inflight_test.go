@@ -17,24 +17,24 @@ import (
 
 // callCounts records how often the counting filters and the authorization
 // service have seen each request, by the request's X-Id header.
-type callCounts struct {
-	mu   sync.Mutex
-	byID map[string]map[string]int
+type filterCallCounts struct {
+	mu          sync.Mutex
+	byRequestID map[string]map[string]int
 }
 
-func (c *callCounts) add(id, part string) {
+func (c *filterCallCounts) add(id, part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byID[id] == nil {
-		c.byID[id] = map[string]int{}
+	if c.byRequestID[id] == nil {
+		c.byRequestID[id] = map[string]int{}
 	}
-	c.byID[id][part]++
+	c.byRequestID[id][part]++
 }
 
 // countCalls installs the counting middleware and the authorization service
 // that the guard features use. It returns their call counts.
-func (m *testMesh) countCalls() *callCounts {
-	c := &callCounts{byID: map[string]map[string]int{}}
+func (m *testMesh) countFilterCalls() *filterCallCounts {
+	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
 	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
 		c.add(r.GetHeaders()["x-id"], "ext_authz")
 	})
@@ -52,16 +52,16 @@ func (m *testMesh) countCalls() *callCounts {
 
 // checkGuardCalls returns an error unless each guard of the configuration that
 // admitted s has seen the session exactly once, and no other guard has seen it.
-func (c *callCounts) checkGuardCalls(s *echoSession) error {
+func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
 	want := map[string]int{}
-	for _, p := range s.admittedBy {
-		if p.effect == effectGuard && s.id != "" {
+	for _, p := range s.admittingConfig {
+		if p.effect == effectGuard && s.requestID != "" {
 			want[p.name]++
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if got := c.byID[s.id]; s.id != "" && !maps.Equal(got, want) {
+	if got := c.byRequestID[s.requestID]; s.requestID != "" && !maps.Equal(got, want) {
 		return fmt.Errorf("the filters saw it %v times, want %v", got, want)
 	}
 	return nil
@@ -72,15 +72,15 @@ func (c *callCounts) checkGuardCalls(s *echoSession) error {
 type sessionOutcome string
 
 const (
-	outcomeContinue sessionOutcome = "continues"
-	outcomeReset    sessionOutcome = "is reset"
-	outcomeMayDrain sessionOutcome = "may drain" // The rules allow both.
+	sessionContinues sessionOutcome = "continues"
+	sessionIsReset   sessionOutcome = "is reset"
+	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
 )
 
 // expectedOutcome returns the required effect of the last push on the open
 // session of the given kind to s. fresh is the result of the same request on a
 // waypoint that started with the new configuration.
-func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh admissionResult) sessionOutcome {
+func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, freshResult sessionAdmissionResult) sessionOutcome {
 	isHTTP := kind != "TCP"
 	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
 		s.features.namesWithEffect(effectGuard, effectRewrite)
@@ -93,55 +93,55 @@ func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh
 			return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
 		})
 	switch {
-	case fresh == sessionAdmitted && !x.shortDrainTime:
-		return outcomeContinue
+	case freshResult == sessionAdmitted && !x.hasShortDrainTime:
+		return sessionContinues
 	case isHTTP && s.features.hasKind(featureInvalid):
 		// The chain either fails closed or keeps its last valid routes.
-		return outcomeMayDrain
-	case x.shortDrainTime && (failsClosed || newGuard || fresh == sessionDenied):
-		return outcomeReset
+		return sessionMayDrain
+	case x.hasShortDrainTime && (failsClosed || newGuard || freshResult == sessionDenied):
+		return sessionIsReset
 	case failsClosed:
-		return outcomeContinue
-	case fresh == sessionDenied && kind == kindAwaitingResponse:
+		return sessionContinues
+	case freshResult == sessionDenied && kind == sessionKindAwaitingResponse:
 		// The upstream already has the request, so it completes within the
 		// drain time.
-		return outcomeContinue
+		return sessionContinues
 	case !sameStages:
-		return outcomeMayDrain
-	case fresh == sessionDenied:
-		return outcomeReset
+		return sessionMayDrain
+	case freshResult == sessionDenied:
+		return sessionIsReset
 	}
 	// The request is allowed, or only the routes have changed.
-	return outcomeContinue
+	return sessionContinues
 }
 
 // checkSessions verifies the outcome of the service's sessions that were open
 // during the push, and then opens the missing sessions. c is a client of a
 // freshly started waypoint. long holds the clients of the waypoint that
 // received the push, by session kind.
-func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient, long map[string]*hboneClient) {
+func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient) {
 	s := x.services[service]
 	for kind, open := range sessionOpeners {
-		reference, fresh := open(c, service)
+		reference, freshResult := open(c, service)
 		reference.closeIfOpen()
 		if old := s.sessions[kind]; old != nil {
-			want := x.expectedOutcome(kind, s, fresh)
+			want := x.expectedOutcome(kind, s, freshResult)
 			x.caseCounts[kind+" "+string(want)]++
 			var err error
 			switch want {
-			case outcomeContinue:
+			case sessionContinues:
 				err = old.echo()
-			case outcomeReset:
-				err = old.wantReset()
-			case outcomeMayDrain:
+			case sessionIsReset:
+				err = old.waitForReset()
+			case sessionMayDrain:
 			}
-			if err = errors.Join(err, x.calls.checkGuardCalls(old)); err != nil {
+			if err = errors.Join(err, x.filterCalls.checkGuardCalls(old)); err != nil {
 				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
 					service, kind, want, err, s.prevFeatures, s.features, x.connectConfig)
 			}
 			// Keep a session for the next push only if this one has not
 			// affected it.
-			unaffected := want == outcomeContinue && fresh == sessionAdmitted && kind != kindAwaitingResponse &&
+			unaffected := want == sessionContinues && freshResult == sessionAdmitted && kind != sessionKindAwaitingResponse &&
 				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
 					s.features.namesWithEffect(effectGuard, effectRewrite))
 			if unaffected {
@@ -149,20 +149,20 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 			}
 			old.closeIfOpen()
 		}
-		got := s.openSession(kind, long[kind], service)
-		if (got == sessionAdmitted) != (fresh == sessionAdmitted) &&
+		got := s.openSession(kind, existingClients[kind], service)
+		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
 			(!s.features.hasKind(featureInvalid) || got == sessionAdmitted) {
-			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got, fresh, s.features)
+			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got, freshResult, s.features)
 		}
 	}
 }
 
 // openSession opens the Service's session of the given kind, stores it in
 // s.sessions and returns the admission result.
-func (s *simulatedService) openSession(kind string, c *hboneClient, service int) admissionResult {
+func (s *simulatedService) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
 	opened, result := sessionOpeners[kind](c, service)
 	if s.sessions[kind] = opened; opened != nil {
-		opened.admittedBy = s.features
+		opened.admittingConfig = s.features
 	}
 	return result
 }

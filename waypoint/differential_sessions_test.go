@@ -19,28 +19,28 @@ type echoSession struct {
 	r     *bufio.Reader
 	close func()
 
-	id             string // the X-Id header; empty for TCP
-	headersPending bool   // the response headers have not arrived yet
-	admittedBy     featureList
+	requestID               string // the X-Id header; empty for TCP
+	awaitingResponseHeaders bool   // the response headers have not arrived yet
+	admittingConfig         configFeatureList
 }
 
 // An admissionResult describes whether a waypoint accepted a new session, and
 // if not, how it ended the session.
-type admissionResult string
+type sessionAdmissionResult string
 
 const (
-	sessionAdmitted admissionResult = "admitted"
-	sessionDenied   admissionResult = "denied"   // by RBAC, or reset without a response
-	sessionRejected admissionResult = "rejected" // with a response from a route or a filter
+	sessionAdmitted sessionAdmissionResult = "admitted"
+	sessionDenied   sessionAdmissionResult = "denied"   // by RBAC, or reset without a response
+	sessionRejected sessionAdmissionResult = "rejected" // with a response from a route or a filter
 )
 
-const kindAwaitingResponse = "POST awaiting its response"
+const sessionKindAwaitingResponse = "POST awaiting its response"
 
 // sessionOpeners holds, for each kind of session, a function that opens such a
 // session to a Service. The function returns a nil session unless the waypoint
 // admits it.
-var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession, admissionResult){
-	"TCP": func(c *hboneClient, service int) (*echoSession, admissionResult) {
+var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult){
+	"TCP": func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
 		if err != nil {
 			return nil, sessionDenied
@@ -50,7 +50,7 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
 	// The upstream's "100 Continue" shows that it has received the request.
-	kindAwaitingResponse: http1SessionOpener("POST /b/x",
+	sessionKindAwaitingResponse: http1SessionOpener("POST /b/x",
 		"X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
 	"stream to /":    http2StreamOpener("/"),
 	"stream to /odd": http2StreamOpener("/odd"),
@@ -58,14 +58,14 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 
 const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 
-func http1SessionOpener(request, headers string, want int) func(*hboneClient, int) (*echoSession, admissionResult) {
-	return func(c *hboneClient, service int) (*echoSession, admissionResult) {
+func http1SessionOpener(request, headers string, want int) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
+	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":5000")
 		if err != nil {
 			return nil, sessionDenied
 		}
-		s := &echoSession{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }, id: rand.Text()}
-		_, _ = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: service\r\nX-Id: %s\r\n%s\r\n", request, s.id, headers)
+		s := &echoSession{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }, requestID: rand.Text()}
+		_, _ = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: service\r\nX-Id: %s\r\n%s\r\n", request, s.requestID, headers)
 		resp, err := http.ReadResponse(s.r, nil)
 		if err != nil {
 			s.closeIfOpen()
@@ -76,7 +76,7 @@ func http1SessionOpener(request, headers string, want int) func(*hboneClient, in
 			defer s.closeIfOpen()
 			return nil, classifyLocalReply(resp)
 		}
-		if s.headersPending = want == http.StatusContinue; s.headersPending {
+		if s.awaitingResponseHeaders = want == http.StatusContinue; s.awaitingResponseHeaders {
 			return s, sessionAdmitted
 		}
 		return s.admitIfEchoes()
@@ -85,8 +85,8 @@ func http1SessionOpener(request, headers string, want int) func(*hboneClient, in
 
 // http2StreamOpener returns a function that opens a bidirectional HTTP/2 stream
 // to path, as a gRPC client does.
-func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admissionResult) {
-	return func(c *hboneClient, service int) (*echoSession, admissionResult) {
+func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
+	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		body, w := io.Pipe()
 		ctx, cancel := context.WithCancel(context.Background())
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
@@ -100,7 +100,7 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admis
 			h.CloseIdleConnections()
 			return nil, sessionDenied
 		}
-		s := &echoSession{w: w, r: bufio.NewReader(resp.Body), id: req.Header.Get("X-Id")}
+		s := &echoSession{w: w, r: bufio.NewReader(resp.Body), requestID: req.Header.Get("X-Id")}
 		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
 		if resp.StatusCode != http.StatusOK {
 			defer s.closeIfOpen()
@@ -112,7 +112,7 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admis
 
 // classifyLocalReply returns the admission result for a response that the
 // waypoint generated itself.
-func classifyLocalReply(resp *http.Response) admissionResult {
+func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
 	}
@@ -121,7 +121,7 @@ func classifyLocalReply(resp *http.Response) admissionResult {
 
 // admitIfEchoes returns s and sessionAdmitted if s echoes a line. Otherwise it
 // closes s and returns sessionDenied.
-func (s *echoSession) admitIfEchoes() (*echoSession, admissionResult) {
+func (s *echoSession) admitIfEchoes() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
 		return nil, sessionDenied
@@ -144,7 +144,7 @@ func (s *echoSession) echo() error {
 		return err
 	}
 	r := s.r
-	if s.headersPending {
+	if s.awaitingResponseHeaders {
 		resp, err := http.ReadResponse(s.r, nil)
 		if err != nil {
 			return err
@@ -161,7 +161,7 @@ func (s *echoSession) echo() error {
 
 // wantReset waits for the waypoint to reset s. It returns an error if s
 // receives more data or is still open after 10 seconds.
-func (s *echoSession) wantReset() error {
+func (s *echoSession) waitForReset() error {
 	late := time.AfterFunc(10*time.Second, s.close)
 	_, err := s.r.ReadByte()
 	switch {

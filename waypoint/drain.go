@@ -8,10 +8,10 @@ import (
 )
 
 // defaultGracePeriod is the default of ProxyConfig.terminationDrainDuration.
-const defaultGracePeriod = 5 * time.Second
+const defaultDrainGracePeriod = 5 * time.Second
 
-func (s *Server) gracePeriod() time.Duration {
-	return cmp.Or(s.cfg.Drain.GracePeriod, defaultGracePeriod)
+func (s *Server) drainGracePeriod() time.Duration {
+	return cmp.Or(s.cfg.Drain.GracePeriod, defaultDrainGracePeriod)
 }
 
 // drain performs the graceful shutdown between SIGTERM and exit.
@@ -27,8 +27,8 @@ func (s *Server) gracePeriod() time.Duration {
 // flight. With [DrainOptions.ExitOnZeroStreams], it waits until no streams are
 // open. It counts streams, not listeners.
 func (s *Server) drain() {
-	grace := s.gracePeriod()
-	s.log.Info("Agent draining Proxy for termination", "streams", s.tunnels.ActiveStreams())
+	grace := s.drainGracePeriod()
+	s.log.Info("Agent draining Proxy for termination", "streams", s.tunnelServer.ActiveStreams())
 	// After POST /drain, SIGTERM ends the process immediately.
 	if s.drained.Load() {
 		s.log.Info("Agent has successfully terminated")
@@ -37,14 +37,14 @@ func (s *Server) drain() {
 	s.markDraining()
 	if !s.cfg.Drain.ExitOnZeroStreams {
 		s.log.Info("Graceful termination period is " + grace.String() + ", starting...")
-		s.tunnels.Drain(hbone.DrainOptions{Grace: grace, NewConnGrace: grace})
+		s.tunnelServer.Drain(hbone.DrainOptions{Grace: grace, NewConnGrace: grace})
 		// Wait for the whole period even if no streams are open, as pilot-agent
 		// does, because endpoints are removed with a delay.
 		time.Sleep(grace)
 	} else {
-		s.tunnels.Drain(hbone.DrainOptions{NewConnGrace: s.cfg.Drain.MinDuration})
+		s.tunnelServer.Drain(hbone.DrainOptions{NewConnGrace: s.cfg.Drain.MinDuration})
 		time.Sleep(s.cfg.Drain.MinDuration)
-		for n := s.tunnels.ActiveStreams(); n > 0; n = s.tunnels.ActiveStreams() {
+		for n := s.tunnelServer.ActiveStreams(); n > 0; n = s.tunnelServer.ActiveStreams() {
 			s.log.Info("There are still active connections", "streams", n)
 			time.Sleep(time.Second)
 		}
@@ -65,5 +65,5 @@ func (s *Server) StartDrain(skipExit bool) {
 	if skipExit {
 		s.drained.Store(true)
 	}
-	s.tunnels.Drain(hbone.DrainOptions{NewConnGrace: s.gracePeriod()})
+	s.tunnelServer.Drain(hbone.DrainOptions{NewConnGrace: s.drainGracePeriod()})
 }

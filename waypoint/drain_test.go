@@ -19,19 +19,19 @@ import (
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	const grace = 6 * time.Second
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, release := make(chan struct{}), make(chan struct{})
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/slow" {
 			close(arrived)
 			<-release
 		}
 		fmt.Fprint(w, "done")
 	})))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: grace})
-	cl := m.newClient("sleep")
-	c := cl.http1Client(httpVIP)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: grace})
+	cl := m.newHBONEClient("sleep")
+	c := cl.http1Client(httpServiceAddr)
 	type result struct {
 		status int
 		body   string
@@ -55,10 +55,10 @@ func TestDrain(t *testing.T) {
 	}
 
 	began := time.Now()
-	m.stop()
+	m.stopWaypoint()
 	testutil.Eventually(t, "GOAWAY", func() error {
 		if cl.conn.CanOpen() {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -73,7 +73,7 @@ func TestDrain(t *testing.T) {
 	}
 	// Clients that have not yet seen the endpoint's removal are still served on
 	// a new connection.
-	if s, b := doRequest(t, m.newClient("late").http1Client(httpVIP), "GET", "http://helloworld:5000/hello",
+	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello",
 		""); s != 200 || b != "done" {
 		t.Errorf("a late client: %d %q", s, b)
 	}
@@ -97,12 +97,12 @@ func TestDrain(t *testing.T) {
 // "connection refused" immediately instead of a TLS alert.
 func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	t.Parallel()
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.beforeCertificate = func() {
+	m.beforeCertificateHook = func() {
 		testutil.Eventually(t, "the configuration is in force", func() error {
 			if m.metricLine("waypoint_config_age_seconds") == "" {
-				return errNotYet
+				return errConditionNotMet
 			}
 			return nil
 		})
@@ -110,8 +110,8 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 			t.Error("the port is open without a certificate")
 		}
 	}
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if s, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET",
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello", ""); s != 200 {
 		t.Errorf("as soon as it is ready: %d", s)
 	}
@@ -123,8 +123,8 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 func TestControlPlaneOutage(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	m.ads.stop()
 	for range 20 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
@@ -134,7 +134,7 @@ func TestControlPlaneOutage(t *testing.T) {
 	if err := m.server.Ready(); err != nil {
 		t.Errorf("not ready while istiod is away: %v", err)
 	}
-	m.editMainListener(withoutPolicy)
+	m.editMainListener(removeRBACFilters)
 	m.ads.restart()
 	testutil.Eventually(t, "the change that came with its return", func() error {
 		if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {

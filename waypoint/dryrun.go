@@ -34,16 +34,16 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFindi
 	options.CheckSecret = nil
 	compile := options.CompileAccessLogs
 	options.CompileAccessLogs = func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
-		return compile(redirectToDevNull(list))
+		return compile(redirectLogsToDevNull(list))
 	}
 	compiler := config.New(options)
 	_, report := compiler.Compile(res)
-	return report, compiler.Findings(), nil
+	return report, compiler.UnsupportedFieldFindings(), nil
 }
 
 // redirectToDevNull returns a copy of list in which every file logger writes to
 // [os.DevNull]. The configured paths belong to another machine.
-func redirectToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
+func redirectLogsToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	out := make([]*accesslogv3.AccessLog, len(list))
 	for i, l := range list {
 		out[i] = l

@@ -20,8 +20,8 @@ import (
 // if the endpoint sends an invalid response body and does not read the request
 // body. The client must see that the response is broken.
 func TestInvalidResponseDuringStalledUpload(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReaderSize(c, 100)); err == nil {
 			time.Sleep(300 * time.Millisecond) // let the upload stall
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
@@ -31,9 +31,9 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 		<-t.Context().Done()
 		_ = c.Close()
 	})
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000000\r\n\r\n")
 	go func() {
@@ -59,17 +59,17 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 // metric stops when the response is complete, even if the client has not
 // finished sending a body that is no longer needed.
 func TestEarlyResponseEndsRequestDuration(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		}
 		<-t.Context().Done()
 		_ = c.Close()
 	})
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nhalf")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -100,23 +100,23 @@ func TestEarlyResponseEndsRequestDuration(t *testing.T) {
 // without reading the upload. The endpoint's kernel resets the connection right
 // after the response.
 func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 413 Payload Too Large\r\nConnection: close\r\nContent-Length: 8\r\n\r\ntoo much")
 		}
 		_ = c.Close()
 	})
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	for name, protocol := range map[string]func(*hboneClient, string) *http.Client{
 		"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client,
 	} {
 		for size := 1000; size < 3<<20; size += 100_000 {
 			// Use a new client each time, because the rest of an upload may
 			// fill the connection's output buffer.
-			cl := m.newClient("sleep")
-			status, body := doRequest(t, protocol(cl, httpVIP), http.MethodPost, "http://helloworld:5000/hello",
+			cl := m.newHBONEClient("sleep")
+			status, body := doRequest(t, protocol(cl, httpServiceAddr), http.MethodPost, "http://helloworld:5000/hello",
 				strings.Repeat("x", size))
 			if status != http.StatusRequestEntityTooLarge || body != "too much" {
 				t.Errorf("%s, %d bytes: %d %q", name, size, status, body)
@@ -124,7 +124,7 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 			cl.conn.Close(nil)
 		}
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
+	testutil.Eventually(t, "nothing is left of it all", m.checkGaugesZero)
 }
 
 // TestDeniedUploadReceivesResponse verifies that a client can read the error
@@ -134,8 +134,8 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 func TestDeniedUploadReceivesResponse(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	const size = 8 << 20
 	body := strings.Repeat("x", size)
 	for name, request := range map[string]string{
@@ -148,7 +148,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var conn net.Conn
 			testutil.Eventually(t, "what the client has sent before leaves room for more", func() (err error) {
-				conn, err = c.openTunnel(httpVIP)
+				conn, err = c.openTunnel(httpServiceAddr)
 				return err
 			})
 			done := make(chan struct{})

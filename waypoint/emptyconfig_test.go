@@ -25,14 +25,14 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 		"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster,
 	} {
 		t.Run(what, func(t *testing.T) {
-			m := newSampleMesh(t, withoutPolicy)
+			m := newSampleMesh(t, removeRBACFilters)
 			log := &syncBuffer{}
 			m.logger = slog.New(slog.NewTextHandler(log, nil))
-			m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-			m.setEndpoints(httpCluster, podV1+":5000")
-			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			serves := func() error {
-				client := m.newClient("sleep").http1Client(httpVIP)
+				client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 				defer client.CloseIdleConnections()
 				r, err := client.Get("http://helloworld:5000/hello")
 				if err != nil {
@@ -46,11 +46,11 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			}
 			testutil.NoError(t, serves())
 
-			was := m.ads.removeAll(typeURL)
+			was := m.ads.removeAllOfType(typeURL)
 			series := `waypoint_config_behind_seconds{part="` + what + `",serves="last_good"}`
 			testutil.Eventually(t, "the metric", func() error {
 				if m.metricLine(series) == "" {
-					return errNotYet
+					return errConditionNotMet
 				}
 				return nil
 			})
@@ -61,20 +61,20 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			}
 
 			for name, r := range was {
-				m.ads.setRaw(name, typeURL, r.GetValue())
+				m.ads.setRawResource(name, typeURL, r.GetValue())
 			}
 			testutil.Eventually(t, "nothing behind", func() error {
 				if m.metricLine(series) != "" {
-					return errNotYet
+					return errConditionNotMet
 				}
 				return nil
 			})
 			testutil.NoError(t, serves())
 
-			m.ads.removeAll(typeURL)
+			m.ads.removeAllOfType(typeURL)
 			testutil.Eventually(t, "the metric", func() error {
 				if m.metricLine(series) == "" {
-					return errNotYet
+					return errConditionNotMet
 				}
 				return nil
 			})
@@ -87,10 +87,10 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 						return nil //nolint:nilerr // the dial is expected to fail
 					}
 					_ = conn.Close()
-					return errNotYet
+					return errConditionNotMet
 				}
 				if serves() == nil {
-					return errNotYet
+					return errConditionNotMet
 				}
 				return nil
 			})

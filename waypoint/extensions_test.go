@@ -32,24 +32,24 @@ import (
 // sends a request and returns its status.
 func startWithExtension(t *testing.T, e extend.Extension, config string) (*testMesh, func() int) {
 	t.Helper()
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, e)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.pushPlugin("oci://gowaypoint.invalid/"+e.Name(), config)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.pushWasmPluginConfig("oci://gowaypoint.invalid/"+e.Name(), config)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	return m, func() int {
 		status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "body")
 		return status
 	}
 }
 
-func eventuallyStatus(t *testing.T, request func() int, want int) {
+func waitForStatus(t *testing.T, request func() int, want int) {
 	t.Helper()
 	testutil.Eventually(t, http.StatusText(want), func() error {
 		if request() != want {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -60,10 +60,10 @@ func TestExtensionConfigPanicFailsClosed(t *testing.T) {
 		regexp.MustCompile(c.Deny)
 		return extend.Hooks{}
 	}), `{"deny": "^/admin"}`)
-	m.pushPlugin("oci://gowaypoint.invalid/paths", `{"deny": "*/admin"}`)
-	eventuallyStatus(t, request, http.StatusInternalServerError)
-	m.pushPlugin("oci://gowaypoint.invalid/paths", `{"deny": "/admin"}`)
-	eventuallyStatus(t, request, http.StatusOK)
+	m.pushWasmPluginConfig("oci://gowaypoint.invalid/paths", `{"deny": "*/admin"}`)
+	waitForStatus(t, request, http.StatusInternalServerError)
+	m.pushWasmPluginConfig("oci://gowaypoint.invalid/paths", `{"deny": "/admin"}`)
+	waitForStatus(t, request, http.StatusOK)
 }
 
 type panickingReader struct{}
@@ -117,18 +117,18 @@ func TestExtensionIsConfiguredOnce(t *testing.T) {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}), `{"status": 201}`)
 	runtime.GC()
-	m.pushAndWait(t, func() { m.editMainListener(withoutTimeouts) })
+	m.pushAndWait(t, func() { m.editMainListener(disableRouteTimeouts) })
 	if got := request(); got != 201 || calls.Load() != 1 {
 		t.Fatalf("got status %d after %d calls of configure, want 201 and 1", got, calls.Load())
 	}
 
-	m.pushAndWait(t, func() { m.pushPlugin("oci://gowaypoint.invalid/status", `{"status": 202}`) })
-	m.pushAndWait(t, func() { m.editMainListener(denyTCP(t)) })
+	m.pushAndWait(t, func() { m.pushWasmPluginConfig("oci://gowaypoint.invalid/status", `{"status": 202}`) })
+	m.pushAndWait(t, func() { m.editMainListener(denyTCPEdit(t)) })
 	if got := request(); got != 201 {
 		t.Errorf("got status %d while the next version starts, want 201", got)
 	}
 	close(release)
-	eventuallyStatus(t, request, 202)
+	waitForStatus(t, request, 202)
 	if calls.Load() != 2 {
 		t.Errorf("configure was called %d times, want 2", calls.Load())
 	}
@@ -167,7 +167,7 @@ func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	}}
 }
 
-func moduleFile(name string) *corev3.AsyncDataSource {
+func wasmModuleFileSource(name string) *corev3.AsyncDataSource {
 	return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{
 		Specifier: &corev3.DataSource_Filename{Filename: "filters/wasm/testdata/" + name},
 	}}}
@@ -176,7 +176,7 @@ func moduleFile(name string) *corev3.AsyncDataSource {
 // startModuleServer starts an HTTP server that serves the test plugin. A
 // download of /stalled sends on requested and then blocks until release is
 // closed.
-func startModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
+func startWasmModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -199,7 +199,7 @@ func startModuleServer(t *testing.T) (url string, requested, release chan struct
 // have the same filter name. It verifies that a port that is loading its next
 // module runs its own previous plugin and not the other port's.
 func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
-	url, requested, _ := startModuleServer(t)
+	url, requested, _ := startWasmModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
 			Specifier: &corev3.AsyncDataSource_Remote{
@@ -225,17 +225,17 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 			}
 		}
 	}
-	m := newSampleMesh(t, withoutPolicy, setPlugin(httpCluster, "guard", "/first"))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	m.pushAndWait(t, func() { m.editMainListener(setPlugin(grpcCluster, "other", "/first")) })
-	m.pushAndWait(t, func() { m.editMainListener(setPlugin(httpCluster, "guard", "/stalled")) })
+	m := newSampleMesh(t, removeRBACFilters, setPlugin(httpClusterName, "guard", "/first"))
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.pushAndWait(t, func() { m.editMainListener(setPlugin(grpcClusterName, "other", "/first")) })
+	m.pushAndWait(t, func() { m.editMainListener(setPlugin(httpClusterName, "guard", "/stalled")) })
 	<-requested
-	req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
+	req, err := http.NewRequest(http.MethodGet, "http://"+httpServiceAddr+"/hello/world", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Do", "greet response greeting")
-	resp, err := m.newClient("sleep").http1Client(httpVIP).Do(req)
+	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Do(req)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	if got := resp.Header.Get("X-Greeting"); resp.StatusCode != http.StatusOK || got != "guard" {
@@ -248,17 +248,17 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 // all other resources.
 func TestNotReadyWhileAModuleLoads(t *testing.T) {
 	t.Parallel()
-	url, requested, release := startModuleServer(t)
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.pushPlugin(url+"/stalled", "")
+	url, requested, release := startWasmModuleServer(t)
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.pushWasmPluginConfig(url+"/stalled", "")
 	go func() {
 		<-requested
 		time.AfterFunc(6*time.Second, func() { close(release) })
 	}()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello",
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet, "http://helloworld/hello",
 		""); status != 200 {
 		t.Errorf("the first request to a ready pod got %d, want 200", status)
 	}
@@ -268,23 +268,23 @@ func TestNotReadyWhileAModuleLoads(t *testing.T) {
 // it can read the xds properties and dispatch an HTTP call with an empty
 // authority.
 func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	var called atomic.Bool
 	m.startPlainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
-	m.ads.set("service", &clusterv3.Cluster{
+	m.ads.setResource("service", &clusterv3.Cluster{
 		Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
 	})
-	m.prependFilter("wasm", wasmFilter("xds", moduleFile("wat/xds.wasm")))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello",
+	m.prependHTTPFilter("wasm", wasmFilter("xds", wasmModuleFileSource("wat/xds.wasm")))
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet, "http://helloworld/hello",
 		""); status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
 	testutil.Eventually(t, "the plugin's call", func() error {
 		if !called.Load() {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -294,18 +294,18 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 // allow_on_headers_stop_iteration, a request that the plugin denies because of
 // its body never reaches the upstream.
 func TestPluginHoldsHeadersUntilBody(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	var arrived atomic.Int32
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		arrived.Add(1)
 		respondWithBodySize(w, r)
 	})))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	plugin := wasmFilter("stop", moduleFile("wat/stop-iteration.wasm"))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	plugin := wasmFilter("stop", wasmModuleFileSource("wat/stop-iteration.wasm"))
 	plugin.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
-	m.prependFilter("wasm", plugin)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
+	m.prependHTTPFilter("wasm", plugin)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "denied"); status != 403 {
 		t.Errorf("got status %d, want 403", status)
 	}

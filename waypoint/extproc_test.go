@@ -27,12 +27,12 @@ import (
 
 // A scriptedProcessor is an ext_proc service that replies to each message with
 // the next element of responses. After the last response, it stops reading.
-type scriptedProcessor struct {
+type scriptedExtProcServer struct {
 	procv3.UnimplementedExternalProcessorServer
 	responses []*procv3.ProcessingResponse
 }
 
-func (p scriptedProcessor) Process(s procv3.ExternalProcessor_ProcessServer) error {
+func (p scriptedExtProcServer) Process(s procv3.ExternalProcessor_ProcessServer) error {
 	for _, response := range p.responses {
 		if _, err := s.Recv(); err != nil {
 			return err
@@ -46,8 +46,8 @@ func (p scriptedProcessor) Process(s procv3.ExternalProcessor_ProcessServer) err
 }
 
 // prependFilter inserts an HTTP filter before all others.
-func (m *testMesh) prependFilter(name string, config proto.Message) {
-	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+func (m *testMesh) prependHTTPFilter(name string, config proto.Message) {
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
 	}))
 }
@@ -55,8 +55,8 @@ func (m *testMesh) prependFilter(name string, config proto.Message) {
 // addProcessor starts a scriptedProcessor with the given responses and adds an
 // ext_proc filter that calls it. fields holds additional filter settings. Both
 // fields and responses are in JSON.
-func (m *testMesh) addProcessor(fields string, responses ...string) {
-	var p scriptedProcessor
+func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
+	var p scriptedExtProcServer
 	for _, r := range responses {
 		p.responses = append(p.responses, filtertest.ParseJSON(m.t, &procv3.ProcessingResponse{}, r))
 	}
@@ -68,12 +68,12 @@ func (m *testMesh) addProcessor(fields string, responses ...string) {
 	procv3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)
-	m.mapAddress("10.244.0.78:9000", l.Addr().String())
-	m.ads.set("processor", &clusterv3.Cluster{
+	m.mapVirtualAddress("10.244.0.78:9000", l.Addr().String())
+	m.ads.setResource("processor", &clusterv3.Cluster{
 		Name: "processor", LoadAssignment: newLoadAssignment("processor", "10.244.0.78", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
 	})
-	m.prependFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},
+	m.prependHTTPFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
 }
 
@@ -137,13 +137,13 @@ func TestExternalProcessor(t *testing.T) {
 		}, "503 overload"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
-			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(respondWithBodySize)))
-			m.setEndpoints(httpCluster, podV1+":5000")
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(respondWithBodySize)))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			mode := `"processing_mode": {"response_header_mode": "SKIP", "request_body_mode": "` + c.bodyMode + `"}`
-			m.addProcessor(mode+c.fields, c.responses...)
-			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			client := m.newClient("sleep").http1Client(httpVIP)
+			m.addExtProcFilter(mode+c.fields, c.responses...)
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 			resp, err := client.Post("http://helloworld/hello", "text/plain", bytes.NewReader(make([]byte, 900_000)))
 			testutil.NoError(t, err)
 			body, _ := io.ReadAll(resp.Body)

@@ -17,7 +17,7 @@ import (
 
 // watchMessageSize is the size in bytes of each message that the test's gRPC
 // server streams to a client.
-const watchMessageSize = 32 << 10
+const streamMessageBytes = 32 << 10
 
 // TestGRPCServerKeepsConnection verifies that the proxy's PINGs do not make a
 // gRPC server close the connection. With default settings, a server closes
@@ -29,7 +29,7 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 		var n wrapperspb.Int64Value
 		err := s.RecvMsg(&n)
 		for i := int64(0); err == nil && i < n.GetValue(); i++ {
-			err = s.SendMsg(wrapperspb.Bytes(make([]byte, watchMessageSize)))
+			err = s.SendMsg(wrapperspb.Bytes(make([]byte, streamMessageBytes)))
 		}
 		if err == nil {
 			err = s.RecvMsg(&n)
@@ -41,24 +41,24 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 	}))
 	conns := &singleConnListener{conns: make(chan net.Conn, 8)}
 	go func() { _ = server.Serve(conns) }()
-	checkSlowWatch(t, func(c net.Conn) { conns.conns <- c })
+	checkSlowStreamSurvives(t, func(c net.Conn) { conns.conns <- c })
 }
 
 // checkSlowWatch slowly reads a long gRPC stream while another client's stream
 // is idle, and verifies that both streams survive. The server, which serve
 // runs, has a delay of 15 ms. For each number that the server receives, it must
 // send that many messages.
-func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
+func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 	const messages, readSlowly = 300, 100
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
-	m.startHBONEPod(podV1, func(c net.Conn) { serve(newDelayedConn(c, 15*time.Millisecond)) })
-	m.setEndpoints(grpcCluster, podV1+":6000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, func(c net.Conn) { serve(newDelayedConn(c, 15*time.Millisecond)) })
+	m.setEndpoints(grpcClusterName, podV1IP+":6000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	watch := func(account string, n int64) grpc.ClientStream {
-		c := m.newClient(account)
+		c := m.newHBONEClient(account)
 		conn, err := grpc.NewClient("passthrough:///helloworld",
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(grpcVIP) }),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(grpcServiceAddr) }),
 			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
@@ -92,15 +92,15 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 // latency.
 type delayedConn struct {
 	net.Conn
-	delay time.Duration
-	queue chan func() (more bool)
+	delay         time.Duration
+	delayedWrites chan func() (more bool)
 }
 
 func newDelayedConn(c net.Conn, delay time.Duration) net.Conn {
 	d := &delayedConn{c, delay, make(chan func() bool, 4096)}
 	go func() {
 		for more := true; more; {
-			more = (<-d.queue)()
+			more = (<-d.delayedWrites)()
 		}
 	}()
 	return d
@@ -108,7 +108,7 @@ func newDelayedConn(c net.Conn, delay time.Duration) net.Conn {
 
 func (d *delayedConn) Write(p []byte) (int, error) {
 	b, due := bytes.Clone(p), time.Now().Add(d.delay)
-	d.queue <- func() bool {
+	d.delayedWrites <- func() bool {
 		time.Sleep(time.Until(due))
 		_, _ = d.Conn.Write(b)
 		return true
@@ -117,6 +117,6 @@ func (d *delayedConn) Write(p []byte) (int, error) {
 }
 
 func (d *delayedConn) Close() error {
-	d.queue <- func() bool { _ = d.Conn.Close(); return false }
+	d.delayedWrites <- func() bool { _ = d.Conn.Close(); return false }
 	return nil
 }

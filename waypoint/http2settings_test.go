@@ -19,17 +19,17 @@ import (
 // carry the HTTP/2 options of the connection manager.
 func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{
 			MaxConcurrentStreams:        wrapperspb.UInt32(streams),
 			InitialStreamWindowSize:     wrapperspb.UInt32(streamWindow),
 			InitialConnectionWindowSize: wrapperspb.UInt32(connectionWindow),
 		}
 	}))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	tunnel, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(tunnel, http2.ClientPreface)
 	testutil.NoError(t, err)

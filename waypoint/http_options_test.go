@@ -55,15 +55,15 @@ func (m *testMesh) editClusterHTTP1Options(
 	a, err := anypb.New(o)
 	testutil.NoError(m.t, err)
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{key: a}
-	m.ads.set(name, &c)
+	m.ads.setResource(name, &c)
 }
 
 // startRawPod starts a pod that replies to each request with the literal bytes
 // of response. The returned channel receives the first ten request header
 // blocks.
-func (m *testMesh) startRawPod(response string) <-chan string {
+func (m *testMesh) startRawResponsePod(response string) <-chan string {
 	heads := make(chan string, 10)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		defer func() { _ = c.Close() }()
 		r := bufio.NewReader(c)
 		for {
@@ -80,7 +80,7 @@ func (m *testMesh) startRawPod(response string) <-chan string {
 			}
 		}
 	})
-	m.setEndpoints(httpCluster, podV1+":5000")
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	return heads
 }
 
@@ -106,14 +106,14 @@ func TestHeaderCase(t *testing.T) {
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
 			StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}},
 	}
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpProtocolOptions = &corev3.Http1ProtocolOptions{HeaderKeyFormat: keep}
 	}))
-	m.editClusterHTTP1Options(httpCluster,
+	m.editClusterHTTP1Options(httpClusterName,
 		func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
-	heads := m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c, err := m.newClient("sleep").openTunnel(httpVIP)
+	heads := m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
 	got, err := readRawHeaders(bufio.NewReader(c))
@@ -131,11 +131,11 @@ func TestHeaderCase(t *testing.T) {
 // TestResponseHeaderLimits verifies that response headers have separate limits,
 // and that a changed limit applies to the next request.
 func TestResponseHeaderLimits(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
 		strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
 		t.Errorf("a head of 75 KiB: %d", status)
 	}
@@ -143,12 +143,12 @@ func TestResponseHeaderLimits(t *testing.T) {
 		fields uint32
 		want   int
 	}{{50, 502}, {200, 200}} {
-		m.editClusterHTTP1Options(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+		m.editClusterHTTP1Options(httpClusterName, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 			o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
 		})
 		testutil.Eventually(t, fmt.Sprintf("%d with %d fields", limit.want, limit.fields), func() error {
 			if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != limit.want {
-				return errNotYet
+				return errConditionNotMet
 			}
 			return nil
 		})
@@ -158,19 +158,19 @@ func TestResponseHeaderLimits(t *testing.T) {
 // TestSlowRequestGets408 verifies that a client that does not finish its
 // request headers or body in time gets status 408 with "connection: close".
 func TestSlowRequestGets408(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond),
 			durationpb.New(200*time.Millisecond)
 	}))
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	for name, request := range map[string]string{
 		"head":         "GET /hello HTTP/1.1\r\nHost: a\r\nX-Fo",
 		"body":         "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
 		"chunked body": "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, err := m.newClient("sleep").openTunnel(httpVIP)
+			c, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			fmt.Fprint(c, request)
 			r := bufio.NewReader(c)
@@ -193,17 +193,17 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	// Closing the upstream connection takes up to 2 seconds, and longer on a
 	// busy machine.
 	const idle = 6 * time.Second
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
 		h.DrainTimeout = durationpb.New(time.Millisecond)
 	}))
-	m.editClusterHTTP1Options(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+	m.editClusterHTTP1Options(httpClusterName, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 		o.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(time.Second)
 	})
 	closed := make(chan struct{})
 	// A late second request gets a new connection, so this may be called twice.
 	signalClosed := sync.OnceFunc(func() { close(closed) })
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		for {
 			if _, err := readRawHeaders(r); err != nil {
@@ -215,9 +215,9 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		_ = c.Close()
 		signalClosed()
 	})
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(c)
 	begin := time.Now()
@@ -250,7 +250,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // arrives, and that a mirror that does not read the body does not block the
 // original request.
 func TestMirrorStreamsRequestBody(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range v.GetRoutes() {
 				if a := r.GetRoute(); a != nil {
@@ -268,14 +268,14 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 		b, err := io.ReadAll(r.Body)
 		copies <- fmt.Sprint(r.Host, " ", string(b), " ", err)
 	}))
-	m.ads.set("mirror", &clusterv3.Cluster{Name: "mirror",
+	m.ads.setResource("mirror", &clusterv3.Cluster{Name: "mirror",
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("mirror", "10.244.0.9", 80)})
-	m.startHBONEPod(podV1,
-		httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startHBONEPod(podV1IP,
+		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 
 	body, send := io.Pipe()
 	go func() {
@@ -296,7 +296,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Fatal("nothing is copied")
 	}
-	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(patternReader{}, 16<<20))
+	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(bytePatternReader{}, 16<<20))
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {

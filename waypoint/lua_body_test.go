@@ -17,26 +17,26 @@ import (
 // request body runs only once per request, so that a push does not fail the
 // request.
 func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, pushed := make(chan bool), make(chan bool)
 	m.drainTime = time.Nanosecond
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		arrived <- true
 		select {
 		case <-pushed:
 		case <-r.Context().Done():
 		}
 	})))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{
 			InlineString: `function envoy_on_request(h) if not h:body() then h:respond({[":status"] = "401"}, "no signature") end end`}}
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})},
 			h.HttpFilters...)
 	}))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	post := func(path string) <-chan int {
-		status, c := make(chan int, 1), m.newClient("sleep").http1Client(httpVIP)
+		status, c := make(chan int, 1), m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 		go func() {
 			defer close(status)
 			if resp, err := c.Post("http://helloworld"+path, "text/plain", strings.NewReader("signed")); err == nil {
@@ -48,7 +48,7 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 		return status
 	}
 	allowed := post("/hello/allowed")
-	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/other")) })
+	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/other")) })
 	m.server.Recheck()
 	close(pushed)
 	if status := <-allowed; status != http.StatusOK {

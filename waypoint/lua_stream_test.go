@@ -18,20 +18,20 @@ import (
 // between two body chunks resumes after pushes, including one that replaces the
 // script. The next request runs the new script.
 func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived := make(chan bool)
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first := make([]byte, 2)
 		_, _ = io.ReadFull(r.Body, first) // missing bytes show in the response
 		arrived <- true
 		rest, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append(first, rest...))
 	})))
-	m.setEndpoints(httpCluster, podV1+":5000")
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	// The script numbers the chunks and transforms each one with the named
 	// function of Lua's string library.
 	use := func(change string) {
-		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 			script := &corev3.DataSource{
 				Specifier: &corev3.DataSource_InlineString{InlineString: `function envoy_on_request(h)
 				local n = 0
@@ -48,12 +48,12 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 		}))
 	}
 	use("upper")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	// post returns when the endpoint has received the first chunk.
 	post := func(path, first string) (rest *io.PipeWriter, response <-chan string) {
 		r, w := io.Pipe()
 		t.Cleanup(func() { _ = w.Close() })
-		got, c := make(chan string, 1), m.newClient("sleep").http1Client(httpVIP)
+		got, c := make(chan string, 1), m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 		go func() {
 			defer close(got)
 			if resp, err := c.Post("http://helloworld"+path, "text/plain", r); err == nil {
@@ -75,7 +75,7 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 		}
 	}
 	old, oldResponse := post("/hello/old", "a")
-	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/one")) })
+	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/one")) })
 	m.pushAndWait(t, func() { use("lower") })
 	fresh, freshResponse := post("/hello/new", "C")
 	finish(old, oldResponse, "b", "1A2B")

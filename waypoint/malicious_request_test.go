@@ -26,7 +26,7 @@ import (
 // an upgrade is allowed, which runs before the filters. For example,
 // "/ws/../hello" does not match the prefix "/ws".
 func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.UpgradeConfigs = nil
 		vh := h.GetRouteConfig().GetVirtualHosts()[0]
 		ws := proto.Clone(vh.GetRoutes()[0]).(*routev3.Route)
@@ -37,8 +37,8 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 		vh.Routes = append([]*routev3.Route{ws}, vh.GetRoutes()...)
 	}))
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /ws/../hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -66,14 +66,14 @@ func (c *hboneClient) dialInnerHTTP2(t *testing.T, authority string) *h2.Conn {
 // cannot be written to the endpoint gets an error. The proxy must not wait for
 // a response, because the endpoint never received the request.
 func TestUnforwardableRequestGetsError(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.setEndpoints("inbound-vip|6000|http|helloworld.default.svc.cluster.local", podV1+":6000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.setEndpoints("inbound-vip|6000|http|helloworld.default.svc.cluster.local", podV1IP+":6000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 
 	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
-		s, err := c.dialInnerHTTP2(t, httpVIP).Open()
+		s, err := c.dialInnerHTTP2(t, httpServiceAddr).Open()
 		testutil.NoError(t, err)
 		testutil.NoError(t, s.WriteHead(&message.Head{
 			Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff",
@@ -81,7 +81,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 		wantErrorOrReset(t, s)
 	})
 	t.Run("an upgrade to an HTTP/2 endpoint without extended CONNECT", func(t *testing.T) {
-		conn, err := c.openTunnel(grpcVIP)
+		conn, err := c.openTunnel(grpcServiceAddr)
 		testutil.NoError(t, err)
 		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
@@ -116,11 +116,11 @@ func wantErrorOrReset(t *testing.T, s *h2.Stream) {
 func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints("inbound-vip|7000|http|helloworld.default.svc.cluster.local", podV1+":7000")
-	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1+":7000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(sniffedVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints("inbound-vip|7000|http|helloworld.default.svc.cluster.local", podV1IP+":7000")
+	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1IP+":7000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(sniffedServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
@@ -140,12 +140,12 @@ func TestRequestHeadersTimeout(t *testing.T) {
 	t.Parallel()
 	// Complete headers arrive within this time, even on a busy machine.
 	const timeout = time.Second
-	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout = durationpb.New(timeout)
 	}))
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	for range 2 {

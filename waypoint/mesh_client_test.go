@@ -22,14 +22,14 @@ type hboneClient struct {
 	conn *h2.Conn
 }
 
-func (m *testMesh) newClient(sa string) *hboneClient {
+func (m *testMesh) newHBONEClient(sa string) *hboneClient {
 	m.t.Helper()
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
 // newDirectClient returns a client that connects directly to the HBONE port of
 // pod, bypassing the waypoint.
-func (m *testMesh) newDirectClient(pod string) *hboneClient {
+func (m *testMesh) newDirectPodClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,7 +60,7 @@ func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return hbone.NetConn(conn), nil
+	return hbone.ToNetConn(conn), nil
 }
 
 // http1Client returns an HTTP/1.1 client whose connections are tunnels to
@@ -71,7 +71,7 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 		if err != nil {
 			return nil, err
 		}
-		return ignoreWriteErrors{conn}, nil
+		return writeErrorIgnoringConn{conn}, nil
 	}
 	tr := &http.Transport{DialContext: dial, DisableCompression: true}
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
@@ -112,9 +112,9 @@ func doRequest(t *testing.T, c *http.Client, method, url, body string) (int, str
 // responds during an upload and closes the connection, net/http returns either
 // the response or the write error, whichever it sees first. A connection that
 // really failed still fails the next read.
-type ignoreWriteErrors struct{ net.Conn }
+type writeErrorIgnoringConn struct{ net.Conn }
 
-func (c ignoreWriteErrors) Write(b []byte) (int, error) {
+func (c writeErrorIgnoringConn) Write(b []byte) (int, error) {
 	_, _ = c.Conn.Write(b)
 	return len(b), nil
 }

@@ -24,32 +24,32 @@ import (
 // telemetry that was dropped to avoid blocking. Their names get the prefix
 // waypoint_.
 func (s *Server) proxyMetrics() []promfunc.Metric {
-	x, tcp, t, out := &s.httpEnv.Stats, &s.tcpEnv.Stats, s.tunnels, s.telemetry
+	x, tcp, t, out := &s.httpEnv.Stats, &s.tcpEnv.Stats, s.tunnelServer, s.telemetry
 	return []promfunc.Metric{
 		{
-			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectFieldsByClass, Type: gauge,
+			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldsByClass, Type: gauge,
 			Help: "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
-			return len(s.Report().FailedParts)
+			return len(s.SupportReport().FailedParts)
 		}, "Filter chains, routes and other resources that reject traffic because their configuration is "+
 			"unsupported; see /census."),
-		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedCount, Type: gauge,
+		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gauge,
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
 				"if the previous version is still active, or nobody if the resource fails closed."},
-		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Collect: s.collectUnappliedAge, Type: gauge,
+		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Collect: s.collectUnappliedConfigAge, Type: gauge,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
 				"are exported."},
 		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gauge,
 			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 " +
 				"if the whole waypoint is affected. See /top for details."},
-		promfunc.Counter("config_compiles_total", s.updater.CompileCount.Load, "Configuration compilations."),
+		promfunc.Counter("config_compiles_total", s.configUpdater.CompileCount.Load, "Configuration compilations."),
 		promfunc.Gauge("config_compile_seconds", func() float64 {
-			return time.Duration(s.updater.LastCompileNanos.Load()).Seconds()
+			return time.Duration(s.configUpdater.LastCompileNanos.Load()).Seconds()
 		}, "Duration of the last configuration compilation."),
 		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.",
 			Collect: func(emit promfunc.EmitFunc) {
-				if at := s.updater.LastActivated.Load(); at != 0 {
+				if at := s.configUpdater.LastActivated.Load(); at != 0 {
 					emit(time.Since(time.Unix(0, at)).Seconds())
 				}
 			}},
@@ -74,7 +74,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counter,
 			Help: "Requests that exceeded a limit of the built-in rate limit filter.",
 			Collect: func(emit promfunc.EmitFunc) {
-				for series, n := range out.rateLimits.Exceeded {
+				for series, n := range out.rateLimits.ExceededCounts {
 					emit(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
 				}
 			}},
@@ -84,7 +84,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Collect: func(emit promfunc.EmitFunc) {
 				// Export zero counts too, so that a rate query sees the first
 				// failure.
-				for cause, n := range out.failures.Counts() {
+				for cause, n := range out.failureLog.CountsByCause() {
 					emit(float64(n), failures.Cause(cause).String()) // cause is less than NumCauses
 				}
 			}},
@@ -96,14 +96,14 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"TCP sessions that could not connect to an endpoint."),
 
 		promfunc.Counter("hbone_connections_total", func() uint64 {
-			accepted, _ := s.Connections()
+			accepted, _ := s.ConnectionCounts()
 			return accepted
 		}, "Downstream HBONE connections accepted."),
 		promfunc.Gauge("hbone_connections_active", func() int64 {
-			_, open := s.Connections()
+			_, open := s.ConnectionCounts()
 			return open
 		}, "Open downstream HBONE connections."),
-		promfunc.Counter("hbone_handshakes_failed_total", s.failedHandshakes,
+		promfunc.Counter("hbone_handshakes_failed_total", s.failedHandshakeCount,
 			"Downstream connections that failed the TLS handshake."),
 		promfunc.Counter("hbone_connections_refused_total", t.ConnLimit.Rejected.Load,
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
@@ -120,25 +120,25 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.Grown,
 			"Total growth of receive windows beyond their initial size."),
 		promfunc.Gauge("window_queued_bytes", func() int64 {
-			return s.h2Options.Budget.Queued() + s.h2Options.Budget.Held()
+			return s.h2Options.Budget.QueuedBytes() + s.h2Options.Budget.HeldBytes()
 		}, "Bytes received but not yet read."),
-		promfunc.Gauge("upstream_hbone_connections_active", s.clusters.TunnelConns,
+		promfunc.Gauge("upstream_hbone_connections_active", s.clusters.TunnelConnCount,
 			"Open HBONE connections to endpoints."),
 
 		promfunc.Counter("access_log_dropped_total", out.logFiles.Dropped,
 			"Access log and proxy log lines dropped because the log's reader was too slow."),
 		promfunc.Counter("access_log_errors_total", out.logFiles.WriteErrors, "Failed writes to access logs."),
 		promfunc.Counter("access_log_entries_sent_total", func() uint64 {
-			return out.logServices.Counts().Sent
+			return out.accessLogServices.Counts().Sent
 		}, "Access log entries sent to log services (gRPC ALS, OpenTelemetry)."),
 		promfunc.Counter("access_log_entries_dropped_total", func() uint64 {
-			return out.logServices.Counts().Dropped
+			return out.accessLogServices.Counts().Dropped
 		}, "Access log entries dropped because the queue for a log service was full."),
 		promfunc.Counter("access_log_entries_failed_total", func() uint64 {
-			return out.logServices.Counts().Failed
+			return out.accessLogServices.Counts().Failed
 		}, "Access log entries that could not be delivered to a log service."),
 		promfunc.Counter("access_log_entries_rejected_total", func() uint64 {
-			return out.logServices.Counts().Rejected
+			return out.accessLogServices.Counts().Rejected
 		},
 			"Access log entries that a collector rejected although it accepted the rest of their batch."),
 		promfunc.Counter("spans_sent_total", func() uint64 {
@@ -168,7 +168,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 					}
 				}
 			}},
-		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.Rejected.Load,
+		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.RejectedConns.Load,
 			"Downstream and upstream connections rejected because the process is close to its open file limit."),
 		{Name: "certificate_end_timestamp_seconds", Type: gauge,
 			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
@@ -227,8 +227,8 @@ func (s *Server) sumOverClusters(stat func(*cluster.Stats) int64) func() int64 {
 	}
 }
 
-func (s *Server) failedHandshakes() (n uint64) {
-	for _, a := range s.tunnels.Acceptors() {
+func (s *Server) failedHandshakeCount() (n uint64) {
+	for _, a := range s.tunnelServer.Acceptors() {
 		n += a.Stats.HandshakeFailed.Load()
 	}
 	return n
@@ -242,8 +242,8 @@ func readRuntimeMetric(name string) uint64 {
 	return sample[0].Value.Uint64()
 }
 
-func (s *Server) collectFieldsByClass(emit promfunc.EmitFunc) {
-	for class, n := range s.Report().Counts {
+func (s *Server) collectXDSFieldsByClass(emit promfunc.EmitFunc) {
+	for class, n := range s.SupportReport().FieldCountsByClass {
 		emit(float64(n), xdsfields.SupportClass(class).String())
 	}
 }
@@ -265,7 +265,7 @@ func (s *Server) collectProblemsByKind(emit promfunc.EmitFunc) {
 	}
 }
 
-func (s *Server) collectUnappliedCount(emit promfunc.EmitFunc) {
+func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 	count := s.countProblems()
 	emit(count[problems.ConfigStale], string(problems.ServesLastGood))
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
@@ -273,16 +273,16 @@ func (s *Server) collectUnappliedCount(emit promfunc.EmitFunc) {
 
 // maxUnappliedSeries limits the number of waypoint_config_behind_seconds
 // series, because a single misconfiguration can affect all services.
-const maxUnappliedSeries = 100
+const maxUnappliedConfigSeries = 100
 
-func (s *Server) collectUnappliedAge(emit promfunc.EmitFunc) {
+func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {
 	emitted := map[[2]string]bool{}
 	for _, p := range s.problems.Current() {
 		part := [2]string{p.Affects, string(p.Serves)}
 		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) &&
 			// One resource can have several errors, but it gets only one
 			// series.
-			len(emitted) < maxUnappliedSeries && !emitted[part] {
+			len(emitted) < maxUnappliedConfigSeries && !emitted[part] {
 			emitted[part] = true
 			emit(time.Since(p.Since).Seconds(), part[0], part[1])
 		}

@@ -17,11 +17,11 @@ import (
 // counts the response body bytes that pass through it.
 type countingWriter struct {
 	http.ResponseWriter
-	bytes *atomic.Int64
+	bytesWritten *atomic.Int64
 }
 
 func (c countingWriter) Write(p []byte) (int, error) {
-	c.bytes.Add(int64(len(p)))
+	c.bytesWritten.Add(int64(len(p)))
 	return c.ResponseWriter.Write(p)
 }
 
@@ -35,7 +35,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	for _, wraps := range []bool{false, true} {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
 			var inside, bytes atomic.Int64
-			m := newSampleMesh(t, withoutPolicy, withoutTimeouts, withPlugin)
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, addWasmPluginFilter)
 			m.extensions = append(m.extensions,
 				extend.Middleware("gate", func(c struct{ Closed string }) func(http.Handler) http.Handler {
 					return func(next http.Handler) http.Handler {
@@ -53,25 +53,25 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 						})
 					}
 				}))
-			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
-			m.setEndpoints(httpCluster, podV1+":5000")
-			m.pushPlugin("oci://gowaypoint.invalid/gate", `{}`)
-			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			c := m.newClient("sleep")
+			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{}`)
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			c := m.newHBONEClient("sleep")
 			begin := func(path string) []echoStream {
 				all := []echoStream{
-					c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpVIP), path),
-					openEchoStream(t, c.http2Client(httpVIP), path),
+					c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpServiceAddr), path),
+					openEchoStream(t, c.http2Client(httpServiceAddr), path),
 				}
 				for _, o := range all {
-					o.wantEcho(t)
+					o.checkEcho(t)
 				}
 				return all
 			}
 			deniedStreams, allowed := begin("/hello/refused"), begin("/hello/allowed")
 
-			m.pushAndWait(t, func() { m.pushPlugin("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
-			m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/refused")) })
+			m.pushAndWait(t, func() { m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
+			m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/refused")) })
 			for i, o := range deniedStreams {
 				if _, err := o.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
 					t.Errorf("request %d ends as if it were whole: %v", i, err)
@@ -79,7 +79,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			}
 			before := bytes.Load()
 			for _, o := range allowed {
-				o.wantEcho(t)
+				o.checkEcho(t)
 			}
 			// WebSocket data after a 101 response is not a body, so it is not
 			// counted.
@@ -99,13 +99,13 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 // TestCustomRateLimitFilterIsKept verifies that a custom filter named
 // "ratelimit" takes precedence over the built-in one.
 func TestCustomRateLimitFilterIsKept(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}))
-	m.pushPlugin("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello",
+	m.pushWasmPluginConfig("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello",
 		""); status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
 	}

@@ -51,9 +51,9 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 	} {
 		for _, denies := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: ", denied"}[denies], func(t *testing.T) {
-				m := newSampleMesh(t, withoutPolicy)
-				m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-				m.setEndpoints(httpCluster, podV1+":5000")
+				m := newSampleMesh(t, removeRBACFilters)
+				m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+				m.setEndpoints(httpClusterName, podV1IP+":5000")
 				l, err := net.Listen("tcp", "127.0.0.1:0")
 				testutil.NoError(t, err)
 				a, server := &fakeAuthorizer{}, grpc.NewServer()
@@ -61,17 +61,17 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				authv3.RegisterAuthorizationServer(server, a)
 				go func() { _ = server.Serve(l) }()
 				t.Cleanup(server.Stop)
-				m.mapAddress("10.244.0.77:9000", l.Addr().String())
-				m.ads.set("authorizer", &clusterv3.Cluster{Name: "authorizer",
+				m.mapVirtualAddress("10.244.0.77:9000", l.Addr().String())
+				m.ads.setResource("authorizer", &clusterv3.Cluster{Name: "authorizer",
 					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
-				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				var tunnels atomic.Int64
-				c := m.newClient("sleep")
+				c := m.newHBONEClient("sleep")
 				h := &http.Client{Timeout: 10 * time.Second,
 					Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 						tunnels.Add(1)
-						return c.openTunnel(httpVIP)
+						return c.openTunnel(httpServiceAddr)
 					}}}
 				get := func() int {
 					resp, err := h.Get("http://helloworld/hello")
@@ -106,7 +106,7 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				if denies {
 					return
 				}
-				m.pushAndWait(t, func() { m.editListener(listener, denyRequests(t, "/elsewhere")) })
+				m.pushAndWait(t, func() { m.editListener(listener, denyRequestsEdit(t, "/elsewhere")) })
 				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
 					t.Errorf("after another push %d; asked %d times about %d tunnels", s,
 						a.checkCount.Load(), tunnels.Load())

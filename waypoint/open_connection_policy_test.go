@@ -56,7 +56,7 @@ func denyRules(path string) *rbacv3.RBAC {
 
 // denyRequests returns a listener edit that denies requests for path in every
 // HTTP connection manager.
-func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
+func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			for _, f := range c.GetFilters() {
@@ -77,7 +77,7 @@ func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 
 // denyConnections returns a listener edit that denies all connections,
 // including those to HTTP filter chains.
-func denyConnections(t *testing.T) func(*listenerv3.Listener) {
+func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
@@ -91,11 +91,11 @@ func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 
 // withoutService returns a listener edit that removes the sample Service by
 // replacing its VIP with another address.
-func withoutService(t *testing.T) func(*listenerv3.Listener) {
+func removeServiceEdit(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)
 		testutil.NoError(t, err)
-		testutil.NoError(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(vip), []byte("10.96.0.99")), l))
+		testutil.NoError(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(sampleServiceIP), []byte("10.96.0.99")), l))
 	}
 }
 
@@ -140,7 +140,7 @@ type echoStream struct {
 	reader io.Reader
 }
 
-func (o echoStream) wantEcho(t *testing.T) {
+func (o echoStream) checkEcho(t *testing.T) {
 	t.Helper()
 	b := make([]byte, 4)
 	_, err := io.WriteString(o.writer, "tick")
@@ -152,7 +152,7 @@ func (o echoStream) wantEcho(t *testing.T) {
 // openWebSocket opens a WebSocket to path inside a new tunnel.
 func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
 	t.Helper()
-	conn, err := c.openTunnel(httpVIP)
+	conn, err := c.openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = fmt.Fprintf(conn,
 		"GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
@@ -186,22 +186,22 @@ func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 // in-flight requests that it matches, whether they are active or idle. All
 // other requests continue.
 func TestNewPolicyResetsDeniedRequests(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	kinds := map[string]func(path string) echoStream{
 		"WebSocket": func(path string) echoStream { return c.openWebSocket(t, path) },
-		"HTTP/1.1":  func(path string) echoStream { return openEchoStream(t, c.http1Client(httpVIP), path) },
-		"HTTP/2":    func(path string) echoStream { return openEchoStream(t, c.http2Client(httpVIP), path) },
+		"HTTP/1.1":  func(path string) echoStream { return openEchoStream(t, c.http1Client(httpServiceAddr), path) },
+		"HTTP/2":    func(path string) echoStream { return openEchoStream(t, c.http2Client(httpServiceAddr), path) },
 	}
 	deniedStreams, allowed := map[string]echoStream{}, map[string]echoStream{}
 	for kind, begin := range kinds {
 		deniedStreams[kind], allowed[kind] = begin("/hello/refused"), begin("/hello/allowed")
-		deniedStreams[kind].wantEcho(t)
+		deniedStreams[kind].checkEcho(t)
 	}
-	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/refused")) })
+	m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/refused")) })
 	for kind, o := range deniedStreams {
 		ended := make(chan error, 1)
 		go func() { _, err := o.reader.Read(make([]byte, 1)); ended <- err }()
@@ -215,7 +215,7 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 		}
 	}
 	for _, o := range allowed {
-		o.wantEcho(t)
+		o.checkEcho(t)
 	}
 }
 
@@ -225,28 +225,28 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 // HTTP chain, and the removal of the Service.
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 	for what, deny := range map[string]func(m *testMesh){
-		"on the CONNECT":               func(m *testMesh) { m.editListener("connect_terminate", denyRequests(t, "")) },
-		"for connections to the port":  func(m *testMesh) { m.editListener("connect_terminate", denyConnections(t)) },
-		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(denyConnections(t)) },
-		"none: the service has left":   func(m *testMesh) { m.editMainListener(withoutService(t)) },
+		"on the CONNECT":               func(m *testMesh) { m.editListener("connect_terminate", denyRequestsEdit(t, "")) },
+		"for connections to the port":  func(m *testMesh) { m.editListener("connect_terminate", denyConnectionsEdit(t)) },
+		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(denyConnectionsEdit(t)) },
+		"none: the service has left":   func(m *testMesh) { m.editMainListener(removeServiceEdit(t)) },
 	} {
 		t.Run(what, func(t *testing.T) {
-			m := newSampleMesh(t, withoutPolicy)
+			m := newSampleMesh(t, removeRBACFilters)
 			var served atomic.Int64
-			m.startHBONEPod(podV1,
-				httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
-			m.setEndpoints(httpCluster, podV1+":5000")
-			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			c := m.newClient("sleep")
-			clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
+			m.startHBONEPod(podV1IP,
+				httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			c := m.newHBONEClient("sleep")
+			clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr)}
 			for _, h := range clients {
 				if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 					t.Fatal(s)
 				}
 			}
-			silent, err := c.openTunnel(httpVIP) // no data is sent before the push
+			silent, err := c.openTunnel(httpServiceAddr) // no data is sent before the push
 			testutil.NoError(t, err)
-			waitUntilAllParked(t)
+			waitUntilTunnelsParked(t)
 			m.pushAndWait(t, func() { deny(m) })
 			before := served.Load()
 			// The read below reveals an error.
@@ -275,8 +275,8 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 // headers_with_underscores_action applies to HTTP/1.1 and HTTP/2, including in
 // tunnels that are already open.
 func TestHeadersWithUnderscoresAction(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		for _, h := range []http.Header{r.Header, r.Trailer} {
 			for name, values := range h {
@@ -287,10 +287,10 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 			}
 		}
 	})))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
-	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr)}
 	// send sends a request with an underscore in a header or trailer name, and
 	// returns the response's status and body.
 	send := func(h *http.Client, trailer bool) string {
@@ -313,7 +313,7 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	}
 	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
 		m.pushAndWait(t, func() {
-			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 				h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{HeadersWithUnderscoresAction: a}
 			}))
 		})
@@ -348,26 +348,26 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 // cluster's circuit breaker must then admit the next session.
 func TestTCPSessionsReleaseResources(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
-	m := newSampleMesh(t, withoutPolicy)
-	m.setEndpoints(tcpCluster, podV1+":9000")
+	m := newSampleMesh(t, removeRBACFilters)
+	m.setEndpoints(tcpCluster, podV1IP+":9000")
 	m.ads.mu.Lock()
 	var c clusterv3.Cluster
 	err := m.ads.resources[xdsclient.TypeCluster][tcpCluster].UnmarshalTo(&c)
 	m.ads.mu.Unlock()
 	testutil.NoError(t, err)
 	c.CircuitBreakers.Thresholds[0].MaxConnections = wrapperspb.UInt32(1)
-	m.ads.set(tcpCluster, &c)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep")
+	m.ads.setResource(tcpCluster, &c)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep")
 	for range 3 { // there is no route to the pod
-		if conn, err := client.openTunnel(tcpVIP); err == nil {
+		if conn, err := client.openTunnel(tcpServiceAddr); err == nil {
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
 				t.Fatal("somebody answers")
 			}
 		}
 	}
-	m.startHBONEPod(podV1, serveGreeter)
-	conn, r, line := readGreeting(t, client, tcpVIP)
+	m.startHBONEPod(podV1IP, serveGreeter)
+	conn, r, line := readGreeting(t, client, tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("%q", line)
 	}
@@ -375,5 +375,5 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	_, err = io.ReadAll(r)
 	testutil.NoError(t, err)
 	client.conn.Close(nil)
-	testutil.Eventually(t, "nothing is left", m.checkIdle)
+	testutil.Eventually(t, "nothing is left", m.checkGaugesZero)
 }

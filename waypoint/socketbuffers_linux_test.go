@@ -39,7 +39,7 @@ func unreadBytesFromPort(t *testing.T, port int) (total int64) {
 // limit.
 func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	const downloads, budget = 60, 16 << 20
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.windowBudget = budget
 	// Use the segment size of Ethernet instead of loopback's 64 KiB.
 	ethernet := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
@@ -61,12 +61,12 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	})}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
-	m.mapAddress("10.244.0.50:5000", l.Addr().String())
-	m.ads.set(httpCluster, newLoadAssignment(httpCluster, "10.244.0.50", 5000))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.mapVirtualAddress("10.244.0.50:5000", l.Addr().String())
+	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, "10.244.0.50", 5000))
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	var clients sync.WaitGroup
 	for range downloads {
-		tunnel, err := m.newClient("sleep").openTunnel(httpVIP)
+		tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 		testutil.NoError(t, err)
 		testutil.NoError(t, tunnel.SetDeadline(time.Now().Add(time.Minute)))
 		clients.Go(func() {

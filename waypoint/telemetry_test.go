@@ -65,7 +65,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 	})
 	logFile := filepath.Join(t.TempDir(), "access.log")
-	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
 			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true,
 			CollectorHostname: "zipkin.test:9411"})
@@ -84,18 +84,18 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}},
 		}
 	}))
-	m.ads.set("zipkin", &clusterv3.Cluster{Name: "zipkin",
+	m.ads.setResource("zipkin", &clusterv3.Cluster{Name: "zipkin",
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("zipkin", "10.9.9.9", 9411)})
 	m.startPlainPod("10.9.9.9:9411", collector)
-	m.ads.setRaw("c//Pod/default/sleep", workloadTypeURL,
+	m.ads.setRawResource("c//Pod/default/sleep", workloadTypeURL,
 		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setRaw("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
+	m.ads.setRawResource("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
 		"helloworld", "helloworld", "v1", 10, 244, 0, 2))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
 		t.Fatal(s)
 	}
@@ -164,7 +164,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			}
 		}
 		for _, want := range []string{
-			`"envoy://connect_originate/10.244.0.2:5000" ` + httpCluster,
+			`"envoy://connect_originate/10.244.0.2:5000" ` + httpClusterName,
 			" envoy://internal_client_address/ 10.96.244.186:5000 127.0.0.1:", " - default.hello.0",
 		} {
 			if !strings.Contains(lines[0], want) {
@@ -225,11 +225,11 @@ const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGI
 // TestTCPMetrics verifies that TCP sessions and their bytes in each direction
 // are counted.
 func TestTCPMetrics(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
-	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(tcpVIP)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
+	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "twelve bytes")
 	testutil.NoError(t, err)

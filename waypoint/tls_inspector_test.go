@@ -29,7 +29,7 @@ import (
 
 // withTLSInspector adds a tls_inspector listener filter to l, as istiod does
 // when a service has a TLS port.
-func withTLSInspector(l *listenerv3.Listener) {
+func addTLSInspector(l *listenerv3.Listener) {
 	a, _ := anypb.New(&tlsinspectorv3.TlsInspector{}) // an empty message
 	l.ListenerFilters = append(l.ListenerFilters, &listenerv3.ListenerFilter{
 		Name: "tls", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
@@ -38,7 +38,7 @@ func withTLSInspector(l *listenerv3.Listener) {
 
 // denySNI returns a listener edit that adds a DENY policy for the given
 // connection.sni value to each TCP filter chain.
-func denySNI(t *testing.T, name string) func(*listenerv3.Listener) {
+func denySNIEdit(t *testing.T, name string) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
@@ -112,11 +112,11 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	logged := editTCPProxy(func(p *tcpv3.TcpProxy) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, log, "%REQUESTED_SERVER_NAME%\n")}
 	})
-	m := newSampleMesh(t, withoutPolicy, withTLSInspector, logged)
-	m.startHBONEPod(podV1, serveGreeter)
-	m.setEndpoints(declaredTCPCluster, podV1+":9000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m := newSampleMesh(t, removeRBACFilters, addTLSInspector, logged)
+	m.startHBONEPod(podV1IP, serveGreeter)
+	m.setEndpoints(declaredTCPCluster, podV1IP+":9000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	sendHello := func(conn net.Conn, r *bufio.Reader, name string) error {
 		if _, err := io.WriteString(conn, clientHelloFor(name)); err != nil {
 			return err
@@ -124,7 +124,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		_, err := r.ReadString('\n')
 		return err
 	}
-	conn, r, line := readGreeting(t, c, tcpVIP)
+	conn, r, line := readGreeting(t, c, tcpServiceAddr)
 	if line != "220 who are you?\n" {
 		t.Fatalf("without a policy: %q", line)
 	}
@@ -134,7 +134,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 
 	// A new policy that denies the SNI of an open session ends that session.
 	// Sessions with other names are not affected.
-	m.editMainListener(denySNI(t, "open.example"))
+	m.editMainListener(denySNIEdit(t, "open.example"))
 	testutil.Eventually(t, "the end of the session", func() error {
 		if err := sendHello(conn, r, "x.example"); err == nil {
 			return errors.New("it goes on")
@@ -142,7 +142,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		return nil
 	})
 	for name, passes := range map[string]bool{"open.example": false, "OPEN.example": false, "other.example": true} {
-		conn, err := c.openTunnel(tcpVIP)
+		conn, err := c.openTunnel(tcpServiceAddr)
 		testutil.NoError(t, err)
 		r := bufio.NewReader(conn)
 		if _, err := io.WriteString(conn, clientHelloFor(name)); err != nil {
@@ -170,22 +170,22 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 // continue_on_listener_filters_timeout is set. A ClientHello that arrives later
 // is still checked against the policy.
 func TestListenerFiltersTimeout(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withListenerFiltersTimeout(200*time.Millisecond, false))
-	m.startHBONEPod(podV1, serveGreeter)
-	m.setEndpoints(sniffedTCPCluster, podV1+":7000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
-	if _, _, line := readGreeting(t, c, sniffedVIP); line != "" {
+	m := newSampleMesh(t, removeRBACFilters, withListenerFiltersTimeout(200*time.Millisecond, false))
+	m.startHBONEPod(podV1IP, serveGreeter)
+	m.setEndpoints(sniffedTCPCluster, podV1IP+":7000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	if _, _, line := readGreeting(t, c, sniffedServiceAddr); line != "" {
 		t.Errorf("the server was heard: %q", line)
 	}
-	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), withTLSInspector,
-		denySNI(t, "late.example"))
+	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
+		denySNIEdit(t, "late.example"))
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
 		var conn net.Conn
 		var r *bufio.Reader
 		testutil.Eventually(t, "a greeting", func() error {
 			var line string
-			if conn, r, line = readGreeting(t, c, sniffedVIP); line != "220 who are you?\n" {
+			if conn, r, line = readGreeting(t, c, sniffedServiceAddr); line != "220 who are you?\n" {
 				return fmt.Errorf("%q", line)
 			}
 			return nil

@@ -54,13 +54,13 @@ func (m *testMesh) metricLine(prefix string) string {
 // Both errors are reported to istiod on each push, logged once, and exported as
 // a metric until they are fixed.
 func TestUnappliedConfigIsReported(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	get := func(path string, want int) {
 		t.Helper()
 		if s, body := doRequest(t, client, "GET", "http://helloworld:5000"+path, ""); s != want {
@@ -70,14 +70,14 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	get("/hello", 200)
 
 	before := m.server.CompiledConfig().Version
-	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})},
 			h.HttpFilters...)
 	}))
 	m.waitForNewConfig(t, before)
-	m.waitForNACK(t, "main_internal", httpChain, "my.processor", "it fails closed")
+	m.waitForNACK(t, "main_internal", httpChainName, "my.processor", "it fails closed")
 	get("/hello", 500)
-	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain +
+	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChainName +
 		`",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")
 	}
@@ -93,7 +93,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}},
 	}
 	before = m.server.CompiledConfig().Version
-	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters[0] = httpFilter(t, "new.deny",
 			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
 				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -102,10 +102,10 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
 	m.waitForNewConfig(t, before)
-	m.waitForNACK(t, httpChain, "regex", "last valid")
+	m.waitForNACK(t, httpChainName, "regex", "last valid")
 	get("/hello", 200)
 	get("/hello/secret", 403)
-	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain +
+	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChainName +
 		`",serves="last_good"}`
 	if line := m.metricLine(series); line == "" {
 		t.Error("no metric tells")
@@ -114,7 +114,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		t.Errorf("the metric says %q", line)
 	}
 
-	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"},
 		}
@@ -141,13 +141,13 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 // never arrives, the chain fails closed.
 func TestChainWaitsForExtensionConfig(t *testing.T) {
 	t.Parallel() // mostly waits
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	discovered := func(name string) func(*listenerv3.Listener) {
-		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = append([]*hcmv3.HttpFilter{
 				{
 					Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
@@ -167,16 +167,16 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		t.Fatal(s)
 	}
 	m.pushAndWait(t, func() { m.editMainListener(discovered("comes")) })
-	if s := get(); s != 200 || len(m.server.Report().FailedParts) > 0 {
-		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.Report().FailedParts)
+	if s := get(); s != 200 || len(m.server.SupportReport().FailedParts) > 0 {
+		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.SupportReport().FailedParts)
 	}
 	warm := func() error {
 		if len(m.server.CompiledConfig().WarmingChains) > 0 {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	}
-	m.ads.set("comes", &corev3.TypedExtensionConfig{
+	m.ads.setResource("comes", &corev3.TypedExtensionConfig{
 		Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig(),
 	})
 	testutil.Eventually(t, "the extension config", warm)

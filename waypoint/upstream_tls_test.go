@@ -54,7 +54,7 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 			}
 			c = t
 		}
-		httpApp(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if !secure && q.Header.Get("after") != "" {
 				plain.Add(1)
 			}
@@ -62,8 +62,8 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 		}))(c)
 	}
 	if behindHBONE {
-		m.startHBONEPod(podV1, app)
-		m.setEndpoints(httpCluster, podV1+":5000")
+		m.startHBONEPod(podV1IP, app)
+		m.setEndpoints(httpClusterName, podV1IP+":5000")
 		return plain
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -78,14 +78,14 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 			go app(c)
 		}
 	}()
-	m.mapAddress(podV2+":5000", l.Addr().String())
-	m.ads.set(httpCluster, newLoadAssignment(httpCluster, podV2, 5000))
+	m.mapVirtualAddress(podV2IP+":5000", l.Addr().String())
+	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, podV2IP, 5000))
 	return plain
 }
 
 // originateTLS configures cluster to use TLS to its endpoints, inside their
 // tunnels. If edit is non-nil, it modifies the TLS context.
-func (m *testMesh) originateTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
+func (m *testMesh) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
 	var c clusterv3.Cluster
@@ -110,19 +110,19 @@ func (m *testMesh) originateTLS(cluster string, edit func(*tlsv3.UpstreamTlsCont
 	a, err = anypb.New(&outer)
 	testutil.NoError(m.t, err)
 	c.TransportSocket.ConfigType = &corev3.TransportSocket_TypedConfig{TypedConfig: a}
-	m.ads.set(cluster, &c)
+	m.ads.setResource(cluster, &c)
 }
 
 // startLoad sends requests continuously from several clients, so that some
 // connection is always busy. Requests sent after afterPush is set carry an
 // "after" header. The returned function stops the load and returns the number
 // of failed requests.
-func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func() (failed int64)) {
+func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func() (failed int64)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	var failed, done atomic.Int64
 	for range 8 {
-		h := c.http1Client(httpVIP)
+		h := c.http1Client(httpServiceAddr)
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				r, err := http.NewRequest(http.MethodGet, "http://helloworld/hello", http.NoBody)
@@ -146,7 +146,7 @@ func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func(
 	}
 	testutil.Eventually(t, "the load", func() error {
 		if done.Load() < 100 {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -158,7 +158,7 @@ func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func(
 // because of the change. Long-lived plaintext streams such as WebSockets must
 // be reset.
 func TestEnablingTLSUnderLoad(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
 		http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Upgrade") != "" {
@@ -167,14 +167,14 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}))
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	ws := c.openWebSocket(t, "/hello")
 	var afterPush atomic.Bool
-	stop := startLoad(t, c, &afterPush)
-	m.pushAndWait(t, func() { m.originateTLS(httpCluster, nil) })
+	stop := startRequestLoad(t, c, &afterPush)
+	m.pushAndWait(t, func() { m.enableUpstreamTLS(httpClusterName, nil) })
 	afterPush.Store(true)
-	h := c.http1Client(httpVIP)
+	h := c.http1Client(httpServiceAddr)
 	for range 200 {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 			t.Errorf("over TLS: %d", s)
@@ -195,15 +195,15 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 // reset when TLS is enabled for its cluster.
 func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, serveGreeter)
-	m.setEndpoints(tcpCluster, podV1+":9000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	_, r, line := readGreeting(t, m.newClient("sleep"), tcpVIP)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, serveGreeter)
+	m.setEndpoints(tcpCluster, podV1IP+":9000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	_, r, line := readGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatal(line)
 	}
-	m.pushAndWait(t, func() { m.originateTLS(tcpCluster, nil) })
+	m.pushAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
 	if _, err := r.ReadByte(); err == nil || err == io.EOF {
 		t.Errorf("it ended with %v", err)
 	}
@@ -212,7 +212,7 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 // TestNewSANCheckDiscardsConnections verifies that existing TLS connections are
 // no longer used after a push that only adds a check of the server's name.
 func TestNewSANCheckDiscardsConnections(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	var fooled atomic.Int64
 	m.startTLSPod("spiffe://cluster.local/ns/default/sa/impostor", false,
 		http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -221,13 +221,13 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}))
-	m.originateTLS(httpCluster, nil)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.enableUpstreamTLS(httpClusterName, nil)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	var afterPush atomic.Bool
-	stop := startLoad(t, c, &afterPush)
+	stop := startRequestLoad(t, c, &afterPush)
 	m.pushAndWait(t, func() {
-		m.originateTLS(httpCluster, func(o *tlsv3.UpstreamTlsContext) {
+		m.enableUpstreamTLS(httpClusterName, func(o *tlsv3.UpstreamTlsContext) {
 			o.GetCommonTlsContext().GetValidationContext().MatchTypedSubjectAltNames = []*tlsv3.SubjectAltNameMatcher{{
 				SanType: tlsv3.SubjectAltNameMatcher_URI,
 				Matcher: &matcherv3.StringMatcher{
@@ -238,7 +238,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 		})
 	})
 	afterPush.Store(true)
-	h := c.http1Client(httpVIP)
+	h := c.http1Client(httpServiceAddr)
 	for range 50 {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 503 {
 			t.Errorf("%d", s)
@@ -254,7 +254,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 // removes stays in use while the configuration refers to it. istiod may have
 // removed it only because an access review failed temporarily.
 func TestRemovedSecretStaysInUse(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, removeRBACFilters)
 	m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
 		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Connection", "close") // each request needs the certificate
@@ -264,30 +264,30 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
-	m.ads.set(name, &tlsv3.Secret{
+	m.ads.setResource(name, &tlsv3.Secret{
 		Name: name, Type: &tlsv3.Secret_TlsCertificate{
 			TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: inline(cert), PrivateKey: inline(key)},
 		},
 	})
-	m.originateTLS(httpCluster, func(o *tlsv3.UpstreamTlsContext) {
+	m.enableUpstreamTLS(httpClusterName, func(o *tlsv3.UpstreamTlsContext) {
 		o.CommonTlsContext.TlsCertificateSdsSecretConfigs = []*tlsv3.SdsSecretConfig{
 			{Name: name, SdsConfig: &corev3.ConfigSource{
 				ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}}},
 		}
 	})
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	h := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	h := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	testutil.Eventually(t, "the secret", func() error {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
 	before := m.ads.ackCount(xdsclient.TypeSecret)
-	m.ads.removeAll(xdsclient.TypeSecret)
+	m.ads.removeAllOfType(xdsclient.TypeSecret)
 	testutil.Eventually(t, "istiod takes it back", func() error {
 		if m.ads.ackCount(xdsclient.TypeSecret) == before {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})

@@ -24,8 +24,8 @@ import (
 
 // withPlugin adds a Wasm filter whose configuration is delivered separately
 // through ECDS, as istiod does for plugins.
-func withPlugin(l *listenerv3.Listener) {
-	editHTTP(func(h *hcmv3.HttpConnectionManager) {
+func addWasmPluginFilter(l *listenerv3.Listener) {
+	editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{
 			{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
 				ConfigSource: &corev3.ConfigSource{
@@ -39,7 +39,7 @@ func withPlugin(l *listenerv3.Listener) {
 
 // pushPlugin publishes the ECDS configuration for the filter that withPlugin
 // adds. The plugin's module is at url, and greeting is its configuration.
-func (m *testMesh) pushPlugin(url, greeting string) {
+func (m *testMesh) pushWasmPluginConfig(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
 	testutil.NoError(m.t, err)
@@ -54,7 +54,7 @@ func (m *testMesh) pushPlugin(url, greeting string) {
 			}}},
 	})
 	testutil.NoError(m.t, err)
-	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
+	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
 // TestStartWithUnavailableRegistry verifies that a Wasm registry that is down
@@ -66,15 +66,15 @@ func TestStartWithUnavailableRegistry(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer modules.Close()
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
-	m.pushPlugin(modules.URL, "")
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
+	m.pushWasmPluginConfig(modules.URL, "")
 	began := time.Now()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if took := time.Since(began); took > 25*time.Second {
 		t.Errorf("ready after %s", took)
 	}
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet,
-		"http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
+		"http://"+httpServiceAddr+"/hello/world", ""); status != http.StatusInternalServerError {
 		t.Errorf("got status %d without the plugin, want 500", status)
 	}
 }
@@ -93,14 +93,14 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer modules.Close()
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.pushPlugin(modules.URL+"/first", "one")
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.pushWasmPluginConfig(modules.URL+"/first", "one")
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	fetchGreeting := func() string {
-		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
+		req, err := http.NewRequest(http.MethodGet, "http://"+httpServiceAddr+"/hello/world", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("X-Do", "greet response greeting")
 		resp, err := client.Do(req)
@@ -114,7 +114,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	if got := fetchGreeting(); got != "one" {
 		t.Fatalf("greeting %q", got)
 	}
-	m.pushPlugin(modules.URL+"/next", "two")
+	m.pushWasmPluginConfig(modules.URL+"/next", "two")
 	for range 20 {
 		if got := fetchGreeting(); got != "one" {
 			t.Fatalf("greeting %q before its module is there", got)
@@ -124,7 +124,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	close(fetched)
 	testutil.Eventually(t, "the next version", func() error {
 		if fetchGreeting() != "two" {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -142,15 +142,15 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer modules.Close()
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.setEndpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	client := m.newClient("sleep").http1Client(httpVIP)
-	m.pushPlugin(modules.URL, "one")
-	m.editMainListener(withPlugin)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
+	m.pushWasmPluginConfig(modules.URL, "one")
+	m.editMainListener(addWasmPluginFilter)
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
+		req, err := http.NewRequest(http.MethodGet, "http://"+httpServiceAddr+"/hello/world", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("X-Do", "greet response greeting")
 		resp, err := client.Do(req)
@@ -170,7 +170,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 // plugin's configuration is not stored with the xDS resource, which the admin
 // port shows. The stored resource has only a placeholder.
 func TestPullSecretIsRedacted(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	plugin, err := anypb.New(&wasmhttpv3.Wasm{
 		Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN,
 			Vm: &wasmv3.PluginConfig_VmConfig{
@@ -181,8 +181,8 @@ func TestPullSecretIsRedacted(t *testing.T) {
 				}}},
 	})
 	testutil.NoError(t, err)
-	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "the plugin", func() error {
 		r, ok := m.server.XDS().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {

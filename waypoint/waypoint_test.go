@@ -29,13 +29,13 @@ import (
 // These are the addresses in the sample configuration. It has one service with
 // four ports, a pod behind HBONE (podV1) and a plaintext pod (podV2).
 const (
-	vip        = "10.96.244.186"
-	httpVIP    = vip + ":5000"
-	grpcVIP    = vip + ":6000"
-	sniffedVIP = vip + ":7000"
-	tcpVIP     = vip + ":9000"
-	podV1      = "10.244.0.2"
-	podV2      = "10.244.0.3"
+	sampleServiceIP    = "10.96.244.186"
+	httpServiceAddr    = sampleServiceIP + ":5000"
+	grpcServiceAddr    = sampleServiceIP + ":6000"
+	sniffedServiceAddr = sampleServiceIP + ":7000"
+	tcpServiceAddr     = sampleServiceIP + ":9000"
+	podV1IP            = "10.244.0.2"
+	podV2IP            = "10.244.0.3"
 )
 
 // newSampleMesh returns a test mesh with configuration recorded from a real
@@ -69,12 +69,12 @@ func (m *testMesh) editListener(name string, edit ...func(*listenerv3.Listener))
 	for _, e := range edit {
 		e(&l)
 	}
-	m.ads.set(name, &l)
+	m.ads.setResource(name, &l)
 }
 
 // withoutTimeouts disables the timeouts of all routes in l. Transferring 100 MB
 // takes longer than their 5 seconds under the race detector.
-func withoutTimeouts(l *listenerv3.Listener) {
+func disableRouteTimeouts(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		for _, f := range c.GetFilters() {
 			var h hcmv3.HttpConnectionManager
@@ -96,7 +96,7 @@ func withoutTimeouts(l *listenerv3.Listener) {
 }
 
 // withoutPolicy removes the HTTP and network RBAC filters from l.
-func withoutPolicy(l *listenerv3.Listener) {
+func removeRBACFilters(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		var keep []*listenerv3.Filter
 		for _, f := range c.GetFilters() {
@@ -134,8 +134,8 @@ func helloHandler(version string) http.Handler {
 }
 
 func (m *testMesh) startHelloPods() {
-	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
-	m.startPlainPod(podV2+":5000", helloHandler("v2"))
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.startPlainPod(podV2IP+":5000", helloHandler("v2"))
 }
 
 // TestGetOnlyPolicy verifies the basic use case. GET requests reach both
@@ -144,8 +144,8 @@ func (m *testMesh) startHelloPods() {
 func TestGetOnlyPolicy(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	seen := map[string]bool{}
 	for range 40 {
 		status, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
@@ -180,8 +180,8 @@ func TestGetOnlyPolicy(t *testing.T) {
 func TestHeaderAndPathSanitizing(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello/./a/../b?q=1", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Forwarded-Client-Cert", "By=liar")
@@ -214,8 +214,8 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 // with a reset after status 200.
 func TestConnectToUnknownDestination(t *testing.T) {
 	m := newSampleMesh(t)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	for _, authority := range []string{
 		"10.1.2.3:5000", "helloworld.default.svc:5000", "10.1.2.3", "10.1.2.3:http", "[::ffff:10.96.244.186]:5000",
 	} {
@@ -226,7 +226,7 @@ func TestConnectToUnknownDestination(t *testing.T) {
 		}
 	}
 	// These are sniffed first, and then no filter chain matches.
-	for _, authority := range []string{vip + ":1", vip + ":0"} {
+	for _, authority := range []string{sampleServiceIP + ":1", sampleServiceIP + ":0"} {
 		conn, err := c.openTunnel(authority)
 		if err != nil {
 			t.Errorf("%s: %v", authority, err)
@@ -255,8 +255,8 @@ func TestConnectToUnknownDestination(t *testing.T) {
 // greeting of a server-first protocol, and that half-closes are propagated in
 // order.
 func TestServerFirstTCP(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, serveGreeter)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, serveGreeter)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
@@ -269,11 +269,11 @@ func TestServerFirstTCP(t *testing.T) {
 			go serveGreeter(c)
 		}
 	}()
-	m.mapAddress(podV2+":9000", l.Addr().String())
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
+	m.mapVirtualAddress(podV2IP+":9000", l.Addr().String())
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
 	for range 8 {
-		conn, err := c.openTunnel(tcpVIP)
+		conn, err := c.openTunnel(tcpServiceAddr)
 		testutil.NoError(t, err)
 		r := bufio.NewReader(conn)
 		line, err := r.ReadString('\n')
@@ -313,10 +313,10 @@ func serveGreeter(c net.Conn) {
 // chain an empty ALLOW policy, which denies all clients.
 func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	m := newSampleMesh(t)
-	p := m.startHBONEPod(podV1, serveGreeter)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	p := m.startHBONEPod(podV1IP, serveGreeter)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	// The reset follows the 200 so closely that the client may see either one.
-	if conn, err := m.newClient("sleep").openTunnel(tcpVIP); err == nil {
+	if conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr); err == nil {
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Error("the greeting came through")
 		}
@@ -329,8 +329,8 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 // TestSniffedPort verifies that a port without a declared protocol serves HTTP
 // clients as HTTP and all other clients as TCP.
 func TestSniffedPort(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		b, err := r.Peek(4)
 		if err != nil {
@@ -341,23 +341,23 @@ func TestSniffedPort(t *testing.T) {
 			_ = c.Close()
 			return
 		}
-		httpApp(helloHandler("v1"))(&peekedConn{c, r})
+		httpConnHandler(helloHandler("v1"))(&peekedConn{c, r})
 	})
 	for _, p := range []string{"http", "tcp"} {
-		m.setEndpoints("inbound-vip|7000|"+p+"|helloworld.default.svc.cluster.local", podV1+":7000")
+		m.setEndpoints("inbound-vip|7000|"+p+"|helloworld.default.svc.cluster.local", podV1IP+":7000")
 	}
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep")
-	if status, body := doRequest(t, c.http1Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	if status, body := doRequest(t, c.http1Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x", ""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1: %d %q", status, body)
 	}
-	if status, body := doRequest(t, c.http2Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+	if status, body := doRequest(t, c.http2Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x", ""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/2: %d %q", status, body)
 	}
 	for range 4 {
-		conn, err := c.openTunnel(sniffedVIP)
+		conn, err := c.openTunnel(sniffedServiceAddr)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, "ping")
 		testutil.NoError(t, err)
@@ -379,22 +379,22 @@ func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	var dials atomic.Int64
-	cl := m.newClient("sleep")
+	cl := m.newHBONEClient("sleep")
 	c := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		dials.Add(1)
-		return cl.openTunnel(httpVIP)
+		return cl.openTunnel(httpServiceAddr)
 	}}}
 	post := func() int { s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
 	if s := post(); s != 403 {
 		t.Fatalf("before: %d", s)
 	}
 	before := m.server.CompiledConfig().Version
-	m.editMainListener(withoutPolicy)
+	m.editMainListener(removeRBACFilters)
 	testutil.Eventually(t, "the new program", func() error {
 		if m.server.CompiledConfig().Version == before {
-			return errNotYet
+			return errConditionNotMet
 		}
 		return nil
 	})
@@ -408,7 +408,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 
 // TestLargeBodies verifies that 100 MB bodies arrive intact in both directions.
 func TestLargeBodies(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	size := int64(100 << 20)
 	if testing.Short() {
 		size = 16 << 20 // four times the largest window
@@ -420,20 +420,20 @@ func TestLargeBodies(t *testing.T) {
 			fmt.Fprintf(w, "%d %x", n, sum.Sum(nil))
 			return
 		}
-		_, _ = io.CopyN(w, patternReader{}, size)
+		_, _ = io.CopyN(w, bytePatternReader{}, size)
 	})
-	m.startHBONEPod(podV1, httpApp(h))
-	m.startPlainPod(podV2+":5000", h)
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newClient("sleep").http1Client(httpVIP)
+	m.startHBONEPod(podV1IP, httpConnHandler(h))
+	m.startPlainPod(podV2IP+":5000", h)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	c.Timeout = time.Minute
 	sum := sha256.New()
-	_, err := io.CopyN(sum, patternReader{}, size)
+	_, err := io.CopyN(sum, bytePatternReader{}, size)
 	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	for range 2 {
 		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream",
-			io.LimitReader(patternReader{}, size))
+			io.LimitReader(bytePatternReader{}, size))
 		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
 		testutil.NoError(t, err)
@@ -454,26 +454,26 @@ func TestLargeBodies(t *testing.T) {
 }
 
 // A patternReader is an endless reader of bytes that are not all equal.
-type patternReader struct{}
+type bytePatternReader struct{}
 
 // patternBlock is the data that a patternReader repeats.
-var patternBlock = func() (b [32 << 10]byte) {
+var bytePatternBlock = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)
 	}
 	return b
 }()
 
-func (patternReader) Read(p []byte) (int, error) { return copy(p, patternBlock[:]), nil }
+func (bytePatternReader) Read(p []byte) (int, error) { return copy(p, bytePatternBlock[:]), nil }
 
 // TestPolicyChangeEndsTCPSession verifies that an open TCP session is reset
 // when a new policy denies it. Envoy would keep the session open.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
-	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, serveGreeter)
-	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
-	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	conn, err := m.newClient("sleep").openTunnel(tcpVIP)
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, serveGreeter)
+	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {

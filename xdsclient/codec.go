@@ -57,14 +57,14 @@ func (c zeroCopyCodec) Unmarshal(data mem.BufferSlice, v any) error {
 // The field numbers of DeltaDiscoveryResponse, Resource and Any that the
 // decoder uses.
 const (
-	resourcesField = 2
+	responseResourcesField = 2
 
-	versionField  = 1
-	resourceField = 2
-	nameField     = 3
+	resourceVersionField = 1
+	resourceAnyField     = 2
+	resourceNameField    = 3
 
-	typeURLField = 1
-	valueField   = 2
+	anyTypeURLField = 1
+	anyValueField   = 2
 )
 
 // decodeResponse decodes a response whose wire form is raw followed by last.
@@ -83,7 +83,7 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 	var resources []*discoveryv3.Resource
 	typeURL := ""
 	each := func(num protowire.Number, whole, value []byte) error {
-		if num != resourcesField || value == nil {
+		if num != responseResourcesField || value == nil {
 			rest = append(rest, whole...)
 			return nil
 		}
@@ -114,22 +114,22 @@ func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) 
 		switch {
 		case v == nil:
 			return errNotSimpleResource
-		case num == nameField && utf8.Valid(v):
+		case num == resourceNameField && utf8.Valid(v):
 			r.Name = string(v)
-		case num == versionField && utf8.Valid(v):
+		case num == resourceVersionField && utf8.Valid(v):
 			r.Version = string(v)
-		case num == resourceField && r.Resource == nil:
+		case num == resourceAnyField && r.Resource == nil:
 			r.Resource = &anypb.Any{}
 			return forEachField(v, func(num protowire.Number, _, v []byte) error {
 				switch {
 				case v == nil:
 					return errNotSimpleResource
-				case num == typeURLField && utf8.Valid(v):
+				case num == anyTypeURLField && utf8.Valid(v):
 					if *typeURL != string(v) {
 						*typeURL = string(v)
 					}
 					r.Resource.TypeUrl = *typeURL
-				case num == valueField:
+				case num == anyValueField:
 					r.Resource.Value = v[:len(v):len(v)]
 				default:
 					return errNotSimpleResource

@@ -21,14 +21,14 @@ import (
 // to the operating system after blockIdleTimeout. Short frames use a small heap
 // block, which is never released.
 type framePool struct {
-	mu           sync.Mutex
-	buffersInUse int       // held by gRPC or a pooledResponse
-	current      *memBlock // the block for the next buffer
-	remaining    []byte    // the unallocated rest of current
-	atMessageEnd bool      // the last buffer ended a message
-	heapBlock    *memBlock
-	largeBlocks  *blockList
-	trimTimer    *time.Timer
+	mu               sync.Mutex
+	buffersInUse     int       // held by gRPC or a pooledResponse
+	currentBlock     *memBlock // the block for the next buffer
+	unallocatedSpace []byte    // the unallocated rest of current
+	atMessageEnd     bool      // the last buffer ended a message
+	heapBlock        *memBlock
+	largeBlocks      *memBlockList
+	trimTimer        *time.Timer
 }
 
 const (
@@ -42,7 +42,7 @@ const (
 	// maxSharedBytes is the amount of a block after which the next message
 	// starts in another block. Consecutive large messages thus alternate
 	// between two blocks, and each block uses no more memory than one message.
-	maxSharedBytes = 16 << 20
+	blockSwitchThresholdBytes = 16 << 20
 	// blockIdleTimeout is how long an unused large block is kept. It covers the
 	// gap between services that are added in succession, which is when large
 	// messages are frequent.
@@ -65,11 +65,11 @@ func (b *memBlock) contains(part []byte) bool {
 
 // A blockList holds the large blocks of a framePool, which are allocated
 // outside the Go heap.
-type blockList struct{ list []*memBlock }
+type memBlockList struct{ list []*memBlock }
 
 // releaseUnused unmaps the blocks that have no buffers in use and removes them
 // from the list.
-func (b *blockList) releaseUnused() {
+func (b *memBlockList) releaseUnused() {
 	b.list = slices.DeleteFunc(b.list, func(blk *memBlock) bool {
 		if blk.buffersInUse > 0 {
 			return false
@@ -80,12 +80,12 @@ func (b *blockList) releaseUnused() {
 }
 
 func newFramePool() *framePool {
-	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, largeBlocks: &blockList{}}
+	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, largeBlocks: &memBlockList{}}
 	// When a connection breaks, gRPC drops undelivered buffers without
 	// returning them, so unmap the blocks once the pool is unreachable. This is
 	// safe because every holder of a buffer also references the pool in order
 	// to return the buffer.
-	runtime.AddCleanup(f, func(b *blockList) {
+	runtime.AddCleanup(f, func(b *memBlockList) {
 		for _, blk := range b.list {
 			unmapMemory(blk.memory)
 		}
@@ -100,18 +100,18 @@ func (f *framePool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.buffersInUse == 0 {
-		f.switchTo(f.heapBlock)
+		f.switchToBlock(f.heapBlock)
 	}
 	long := n >= fullFrameSize
-	full := f.atMessageEnd && len(f.current.memory)-len(f.remaining) > maxSharedBytes
-	if n >= len(f.remaining) || long && (f.current == f.heapBlock || full) {
-		f.switchTo(f.unusedLargeBlock(n))
+	full := f.atMessageEnd && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockSwitchThresholdBytes
+	if n >= len(f.unallocatedSpace) || long && (f.currentBlock == f.heapBlock || full) {
+		f.switchToBlock(f.unusedLargeBlock(n))
 	}
 	f.atMessageEnd = !long
 	return f.allocate(n)
 }
 
-func (f *framePool) switchTo(b *memBlock) { f.current, f.remaining = b, b.memory }
+func (f *framePool) switchToBlock(b *memBlock) { f.currentBlock, f.unallocatedSpace = b, b.memory }
 
 // unusedLargeBlock returns a large block that has no buffers in use and can
 // hold n bytes. It maps a new block if necessary. The caller must hold f.mu.
@@ -127,10 +127,10 @@ func (f *framePool) unusedLargeBlock(n int) *memBlock {
 }
 
 func (f *framePool) allocate(n int) *[]byte {
-	part := f.remaining[:n]
-	f.remaining = f.remaining[n:]
+	part := f.unallocatedSpace[:n]
+	f.unallocatedSpace = f.unallocatedSpace[n:]
 	f.buffersInUse++
-	f.current.buffersInUse++
+	f.currentBlock.buffersInUse++
 	return &part
 }
 
@@ -160,7 +160,7 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 func (f *framePool) allocateAfter(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if n > len(f.remaining) || !isAdjacent(b, f.remaining[:n]) {
+	if n > len(f.unallocatedSpace) || !isAdjacent(b, f.unallocatedSpace[:n]) {
 		return nil
 	}
 	return f.allocate(n)
@@ -213,7 +213,7 @@ func (f *framePool) Put(part *[]byte) {
 // earlier schedule. The caller must hold f.mu.
 func (f *framePool) scheduleTrim() {
 	if f.trimTimer == nil {
-		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.trim)
+		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
 	} else {
 		f.trimTimer.Reset(blockIdleTimeout)
 	}
@@ -221,13 +221,13 @@ func (f *framePool) scheduleTrim() {
 
 // trim returns the large blocks that have no buffers in use to the operating
 // system.
-func (f *framePool) trim() {
+func (f *framePool) releaseIdleBlocks() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.current != nil && f.current != f.heapBlock && f.current.buffersInUse == 0 {
+	if f.currentBlock != nil && f.currentBlock != f.heapBlock && f.currentBlock.buffersInUse == 0 {
 		// Leave remaining empty, because the free space of the heap block is
 		// unknown while some of its buffers are in use.
-		f.current, f.remaining = f.heapBlock, nil
+		f.currentBlock, f.unallocatedSpace = f.heapBlock, nil
 	}
 	f.largeBlocks.releaseUnused()
 }

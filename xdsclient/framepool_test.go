@@ -34,10 +34,10 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			(*p)[0], (*p)[n-1] = byte(i), byte(i)
 			parts = append(parts, p)
 		}
-		if n := len(f.largeBlocks.list); n > 170/(maxSharedBytes>>20)+1 {
+		if n := len(f.largeBlocks.list); n > 170/(blockSwitchThresholdBytes>>20)+1 {
 			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
 		}
-		f.trim() // all buffers are still in use
+		f.releaseIdleBlocks() // all buffers are still in use
 		for i, p := range parts {
 			if (*p)[0] != byte(i) || (*p)[len(*p)-1] != byte(i) {
 				t.Fatalf("round %d: part %d was overwritten", round, i)
@@ -45,7 +45,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			f.Put(p)
 		}
 	}
-	f.trim()
+	f.releaseIdleBlocks()
 	if len(f.largeBlocks.list) > 0 {
 		t.Error("blocks are kept by a connection that is quiet")
 	}
@@ -73,7 +73,7 @@ func TestBackToBackMessagesReuseBlocks(t *testing.T) {
 		if len(f.largeBlocks.list) > 2 {
 			t.Fatalf("push %d: %d blocks, and only two pushes are in memory", push, len(f.largeBlocks.list))
 		}
-		if used := len(f.current.memory) - len(f.remaining); used > 41<<20 {
+		if used := len(f.currentBlock.memory) - len(f.unallocatedSpace); used > 41<<20 {
 			t.Fatalf("push %d: %d bytes of a block have been touched", push, used)
 		}
 	}

@@ -18,8 +18,8 @@ type inflightResponse struct {
 	// candidates holds the resources that finish will add to the cache: those
 	// in update, and the malformed ones. rejected holds the reasons for the
 	// malformed ones.
-	candidates []*Resource
-	rejected   []Rejection
+	resourcesToCache []*Resource
+	rejected         []Rejection
 }
 
 // receive starts processing resp. It returns the update for the handler to
@@ -32,7 +32,7 @@ type inflightResponse struct {
 // a subscription.
 func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 	s := m.subsByType[resp.GetTypeUrl()]
-	if s == nil || !s.requested {
+	if s == nil || !s.initialRequestSent {
 		m.warnf("ignored a response of type %q, which the client is not subscribed to", resp.GetTypeUrl())
 		return nil
 	}
@@ -42,11 +42,11 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 		First:         !s.stats.Received,
 		SystemVersion: resp.GetSystemVersionInfo(),
 	}}
-	m.inflight = f
-	if m.clean != nil {
+	m.inflightResponse = f
+	if m.cleanResource != nil {
 		for _, r := range resp.GetResources() {
 			if got := r.GetResource(); got != nil {
-				got.Value = m.clean(got.GetTypeUrl(), got.GetValue())
+				got.Value = m.cleanResource(got.GetTypeUrl(), got.GetValue())
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	candidate := func() *Resource {
 		res := &Resource{TypeURL: s.typeURL, Name: r.GetName(), Version: r.GetVersion()}
 		res.setValue(r.GetResource().GetValue(), e)
-		f.candidates = append(f.candidates, res)
+		f.resourcesToCache = append(f.resourcesToCache, res)
 		return res
 	}
 	malformed := func(field, reason string) {
@@ -170,11 +170,11 @@ func indexResourceNames(
 // NACK. now is the time of the update. unapplied lists the parts that the
 // handler accepted but did not activate; see [PartialHandler].
 func (m *stateMachine) finish(rejected []Rejection, now time.Time, unapplied ...Rejection) {
-	f := m.inflight
+	f := m.inflightResponse
 	if f == nil {
 		return
 	}
-	m.inflight = nil
+	m.inflightResponse = nil
 	s := f.subscription
 	rejected = append(f.rejected, rejected...)
 	failures := make(map[string]*Failure)
@@ -187,10 +187,10 @@ func (m *stateMachine) finish(rejected []Rejection, now time.Time, unapplied ...
 		}
 	}
 	if !s.gotResponse && s.wildcard {
-		s.dropNeverAccepted()
+		s.dropNeverAcceptedEntries()
 	}
 	s.gotResponse, s.stats.Received = true, true
-	for _, r := range f.candidates {
+	for _, r := range f.resourcesToCache {
 		if !s.isSubscribed(r.Name) {
 			continue // unsubscribed during Apply
 		}
@@ -254,7 +254,7 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 // and never accepted. The server does not know that the client remembers them,
 // so it would not report their removal after a reconnect. If they still exist,
 // the first response on the new stream includes them again.
-func (s *subscription) dropNeverAccepted() {
+func (s *subscription) dropNeverAcceptedEntries() {
 	for name, e := range s.entries {
 		if e.accepted == nil {
 			delete(s.entries, name)

@@ -84,7 +84,7 @@ func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 		return TypeSnapshot{TypeURL: typeURL}
 	}
 	out := TypeSnapshot{
-		TypeURL: typeURL, Wildcard: s.wildcard, Names: sortedNames(s.wanted), TypeStats: s.stats,
+		TypeURL: typeURL, Wildcard: s.wildcard, Names: sortedNames(s.wantedNames), TypeStats: s.stats,
 		Entries: make([]Entry, 0, len(s.entries)),
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {

@@ -21,11 +21,11 @@ type subscription struct {
 	wildcard   bool
 	digestOnly bool
 
-	wanted map[string]bool
+	wantedNames map[string]bool
 
 	// The following fields describe the current stream.
-	requested   bool // the initial request has been sent
-	gotResponse bool // a response has been received
+	initialRequestSent bool // the initial request has been sent
+	gotResponse        bool // a response has been received
 	// versionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
 	versionsOmitted            bool
@@ -47,7 +47,7 @@ type cacheEntry struct {
 func newSubscription(typeURL string) *subscription {
 	return &subscription{
 		typeURL:       typeURL,
-		wanted:        make(map[string]bool),
+		wantedNames:   make(map[string]bool),
 		knownToServer: make(map[string]bool),
 		toSubscribe:   make(map[string]bool),
 		toUnsubscribe: make(map[string]bool),
@@ -57,13 +57,13 @@ func newSubscription(typeURL string) *subscription {
 
 // isSubscribed reports whether the subscription includes the resource with the
 // given name.
-func (s *subscription) isSubscribed(name string) bool { return s.wildcard || s.wanted[name] }
+func (s *subscription) isSubscribed(name string) bool { return s.wildcard || s.wantedNames[name] }
 
 func (s *subscription) add(name string) {
-	if s.wanted[name] {
+	if s.wantedNames[name] {
 		return
 	}
-	s.wanted[name] = true
+	s.wantedNames[name] = true
 	s.toSubscribe[name] = true
 }
 
@@ -72,10 +72,10 @@ func (s *subscription) add(name string) {
 // toUnsubscribe and toSubscribe. The server must see both changes, or it would
 // not send the resource again.
 func (s *subscription) remove(name string) {
-	if !s.wanted[name] {
+	if !s.wantedNames[name] {
 		return
 	}
-	delete(s.wanted, name)
+	delete(s.wantedNames, name)
 	delete(s.toSubscribe, name)
 	delete(s.entries, name)
 	if s.knownToServer[name] {
@@ -84,7 +84,7 @@ func (s *subscription) remove(name string) {
 }
 
 func (s *subscription) resetStreamState() {
-	s.requested, s.gotResponse, s.versionsOmitted = false, false, false
+	s.initialRequestSent, s.gotResponse, s.versionsOmitted = false, false, false
 	clear(s.knownToServer)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
@@ -94,8 +94,8 @@ func (s *subscription) resetStreamState() {
 // the subscription, and marks those changes as sent. On a new stream it returns
 // the initial request.
 func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
-	if !s.requested {
-		if !s.wildcard && len(s.wanted) == 0 {
+	if !s.initialRequestSent {
+		if !s.wildcard && len(s.wantedNames) == 0 {
 			// An initial request without names would subscribe to all
 			// resources.
 			return nil
@@ -147,7 +147,7 @@ const maxInitialVersionsBytes = 2 << 20
 // report removals and omit unchanged resources. Resources that were never
 // accepted are not listed.
 func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
-	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesSubscribe: sortedNames(s.wanted)}
+	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesSubscribe: sortedNames(s.wantedNames)}
 	versions := make(map[string]string, len(s.entries))
 	size := 0
 	for name, e := range s.entries {
@@ -160,8 +160,8 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	if !s.versionsOmitted {
 		req.InitialResourceVersions = versions
 	}
-	s.requested = true
-	maps.Copy(s.knownToServer, s.wanted)
+	s.initialRequestSent = true
+	maps.Copy(s.knownToServer, s.wantedNames)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
 	s.stats.Attempts++

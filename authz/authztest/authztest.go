@@ -53,7 +53,7 @@ func Run(t *testing.T, dir, table string) {
 	if len(set.Policies) == 0 {
 		t.Fatalf("no AuthorizationPolicy found in %s", dir)
 	}
-	paths, err := manifest.ParseNormalization(set.PathNormalization())
+	paths, err := manifest.ParsePathNormalization(set.PathNormalization())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,9 +73,9 @@ func Run(t *testing.T, dir, table string) {
 	}
 	c := result.Coverage
 	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
-		"combined with one of its \"to\" entries", c.Hit, c.Alternatives, c.Percent())
+		"combined with one of its \"to\" entries", c.HitCount, c.AlternativeCount, c.Percent())
 	for _, missed := range c.Missed {
-		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].PlaceOf(missed.Field),
-			missed.Policy, missed.Part)
+		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].FieldLocation(missed.FieldPath),
+			missed.Policy, missed.LocationInPolicy)
 	}
 }

@@ -175,7 +175,7 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 			}
 		}
 	}
-	guard.SetPeer(r, identity)
+	guard.SetPeerIdentity(r, identity)
 	if o.Claims != nil {
 		claims, err := o.Claims(ctx)
 		if err != nil {
@@ -202,7 +202,7 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 		}
 		verdict = guard.Decide(chain, r)
 	}
-	if verdict.Allowed && !verdict.DryRun {
+	if verdict.Allowed && !verdict.DeniedByDryRun {
 		return nil
 	}
 	log := o.Log
@@ -219,11 +219,11 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 	}
 	if r != nil {
 		host = r.Authority
-		if id, ok := r.FilterState.(guard.PeerState); ok {
+		if id, ok := r.FilterState.(guard.IdentityFilterState); ok {
 			identity = string(id)
 		}
 	}
-	log.LogAttrs(ctx, slog.LevelInfo, verdict.Message(), slog.String("request", "POST "+method),
+	log.LogAttrs(ctx, slog.LevelInfo, verdict.LogMessage(), slog.String("request", "POST "+method),
 		slog.String("host", host),
 		slog.String("source", identity), slog.String("address", from), slog.String("policy", verdict.Policy),
 		slog.String("reason", verdict.Reason))

@@ -127,7 +127,7 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 			chain = source.Current()
 		}
 		v := guard.Decide(chain, read.requestsToAuthorize()...)
-		if v.DryRun {
+		if v.DeniedByDryRun {
 			o.logDenial(r, v)
 		}
 		if !v.Allowed {
@@ -163,7 +163,7 @@ func (o *Options) logDenial(r *http.Request, v guard.Decision) {
 		log = slog.Default()
 	}
 	source, _ := o.clientIdentity(r) // any error is already in v.Reason
-	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
+	log.LogAttrs(r.Context(), slog.LevelInfo, v.LogMessage(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
 		slog.String("host", r.Host),
 		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy),
 		slog.String("reason", v.Reason))

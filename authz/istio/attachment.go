@@ -86,7 +86,7 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 			return o.Kind == ref.GetKind() && o.Name == ref.GetName() && o.Namespace == namespace
 		})
 	case "GatewayClass":
-		return t.Workload == nil && t.Version.scopesGatewayRefs() && namespace == t.RootNamespace &&
+		return t.Workload == nil && t.Version.hasNamespacedGatewayRefs() && namespace == t.RootNamespace &&
 			ref.GetName() == WaypointClass
 	}
 	if t.Gateway.Name == "" || ref.GetName() != t.Gateway.Name {
@@ -95,14 +95,14 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 	if ns := ref.GetNamespace(); ns != "" && ns != t.Gateway.Namespace {
 		return false
 	}
-	return namespace == t.Gateway.Namespace || !t.Version.scopesGatewayRefs()
+	return namespace == t.Gateway.Namespace || !t.Version.hasNamespacedGatewayRefs()
 }
 
 // searchesNamespace reports whether istiod considers policies of the given kind
 // in namespace for the target. Since 1.25, istiod searches every namespace that
 // can contain a matching policy.
 func (t *Target) searchesNamespace(kind, namespace string) bool {
-	if t.Version.scopesGatewayRefs() {
+	if t.Version.hasNamespacedGatewayRefs() {
 		return true
 	}
 	if kind == "AuthorizationPolicy" && len(t.Objects) > 0 {

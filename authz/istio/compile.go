@@ -207,7 +207,7 @@ func (t *Target) attachmentErrors(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
 		return []error{p.wrapError(errors.New("contains invalid UTF-8"))}
 	}
-	c := validator{version: t.Version, wrapError: p.wrapError}
+	c := policyValidator{version: t.Version, wrapError: p.wrapError}
 	if !t.Unvalidated {
 		c.checkAttachment(p.Spec)
 	}
@@ -241,7 +241,7 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	default:
 		return unknownActionError(p)
 	}
-	return r.translatePolicy(p, t, pair.ensureRules(r.isDryRun(p), action), "")
+	return r.translatePolicy(p, t, pair.ensureRuleSet(r.isDryRun(p), action), "")
 }
 
 // isDryRun reports whether p is a dry run according to its annotation. If the
@@ -261,7 +261,7 @@ func (r *Rules) isDryRun(p *Policy) bool {
 
 // ensureRules returns the shadow rules of p if dryRun is set, and the enforced
 // rules otherwise. It creates them with the given action if they are nil.
-func (p *Pair) ensureRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
+func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
 		rules = &p.Shadow

@@ -14,7 +14,7 @@ const gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 
 // eastWestClass is the GatewayClass of gateways between clusters, which ignore
 // namespace-wide policies.
-const eastWestClass = "istio-east-west"
+const eastWestGatewayClass = "istio-east-west"
 
 // WhoEnforces returns the proxies that enforce p, and any likely
 // misconfigurations in how p is attached. It does not validate the policy
@@ -54,7 +54,7 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	}
 	e.checkRuleValues()
 	slices.SortStableFunc(e.result.Traps, func(a, b Pitfall) int {
-		return slices.Index(trapIDsBySeverity, a.ID) - slices.Index(trapIDsBySeverity, b.ID)
+		return slices.Index(pitfallIDsBySeverity, a.ID) - slices.Index(pitfallIDsBySeverity, b.ID)
 	})
 	return e.result
 }
@@ -92,7 +92,7 @@ func (e *enforcementQuery) addEnforcer(enforcer Enforcer, name, guards Object, l
 	}
 }
 
-func (e *enforcementQuery) addUnknown(o Object) {
+func (e *enforcementQuery) addUnknownObject(o Object) {
 	if !slices.Contains(e.result.Unknown, o) {
 		e.result.Unknown = append(e.result.Unknown, o)
 	}
@@ -100,11 +100,11 @@ func (e *enforcementQuery) addUnknown(o Object) {
 
 func namespaceObject(name string) Object { return Object{Kind: "Namespace", Name: name} }
 
-func (g *Gateway) object() Object {
+func (g *Gateway) toObject() Object {
 	return Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name}
 }
 
-func (w *Workload) object() Object {
+func (w *Workload) toObject() Object {
 	return Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 }
 

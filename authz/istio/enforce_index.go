@@ -21,31 +21,31 @@ type meshIndex struct {
 	servicesByWorkload  map[*Workload][]*Service
 	serviceOrder        map[*Service]int
 
-	restrictedCache map[*Workload]bool
-	bypassableCache map[*Gateway][]*Service
-	tcpServices     map[*Gateway][]*Service
-	admissionCache  map[admissionKey]bool
+	restrictsClientsCache   map[*Workload]bool
+	bypassableServicesCache map[*Gateway][]*Service
+	tcpServicesByWaypoint   map[*Gateway][]*Service
+	gatewayAllowedCache     map[gatewayAllowedKey]bool
 }
 
 // An admissionKey identifies a cached result for whether the namespace-wide
 // ALLOW policies of a namespace allow a gateway as a client.
-type admissionKey struct {
+type gatewayAllowedKey struct {
 	gateway   *Gateway
 	namespace string
 }
 
 // A labelIndex groups objects by namespace, and within each namespace by label.
 // Objects without labels are listed separately.
-type labelIndex[T any] map[string]*namespaceEntries[T]
+type labelIndex[T any] map[string]*namespaceLabelIndex[T]
 
-type namespaceEntries[T any] struct {
-	all, unlabeled []T
-	byLabel        map[string][]T // keys have the form app=cart
+type namespaceLabelIndex[T any] struct {
+	allObjects, unlabeled []T
+	byLabel               map[string][]T // keys have the form app=cart
 }
 
-func (b labelIndex[T]) forNamespace(namespace string) *namespaceEntries[T] {
+func (b labelIndex[T]) forNamespace(namespace string) *namespaceLabelIndex[T] {
 	if b[namespace] == nil {
-		b[namespace] = &namespaceEntries[T]{byLabel: map[string][]T{}}
+		b[namespace] = &namespaceLabelIndex[T]{byLabel: map[string][]T{}}
 	}
 	return b[namespace]
 }
@@ -57,8 +57,8 @@ func (m *Mesh) buildIndex() *meshIndex {
 		servicesByWaypoint: map[*Gateway][]*Service{}, workloadWaypoints: map[string]bool{},
 		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
 		servicesByWorkload: map[*Workload][]*Service{}, serviceOrder: map[*Service]int{},
-		restrictedCache: map[*Workload]bool{}, bypassableCache: map[*Gateway][]*Service{},
-		tcpServices: map[*Gateway][]*Service{}, admissionCache: map[admissionKey]bool{},
+		restrictsClientsCache: map[*Workload]bool{}, bypassableServicesCache: map[*Gateway][]*Service{},
+		tcpServicesByWaypoint: map[*Gateway][]*Service{}, gatewayAllowedCache: map[gatewayAllowedKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]
@@ -67,7 +67,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 	for i := range m.Workloads {
 		w := &m.Workloads[i]
 		in := x.workloads.forNamespace(w.Namespace)
-		in.all = append(in.all, w)
+		in.allObjects = append(in.allObjects, w)
 		for k, v := range w.Labels {
 			in.byLabel[k+"="+v] = append(in.byLabel[k+"="+v], w)
 		}
@@ -83,7 +83,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 		if g := x.waypointOf(s); g != nil {
 			x.servicesByWaypoint[g] = append(x.servicesByWaypoint[g], s)
 			if _, tcp := s.portsByProtocol(); len(tcp) > 0 {
-				x.tcpServices[g] = append(x.tcpServices[g], s)
+				x.tcpServicesByWaypoint[g] = append(x.tcpServicesByWaypoint[g], s)
 			}
 		}
 		for _, w := range x.workloadsOf(s) {
@@ -133,7 +133,7 @@ func (x *meshIndex) workloadsOf(s *Service) []*Workload {
 // given labels.
 func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]string) []*Workload {
 	in := x.workloads.forNamespace(namespace)
-	candidates := in.all
+	candidates := in.allObjects
 	for k, v := range labels {
 		if some := in.byLabel[k+"="+v]; len(some) < len(candidates) {
 			candidates = some
@@ -178,7 +178,7 @@ func (e *enforcementQuery) servicesInScope() []*Service {
 // candidatePolicies returns the policies without targetRefs that may apply to
 // w. The result selecting lists those that select one of the workload's labels.
 // The result plain lists those without selector labels, grouped by namespace.
-func (e *enforcementQuery) candidatePolicies(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+func (e *enforcementQuery) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
 	if w.Namespace != e.rootNamespace {
 		scopes = append(scopes, e.rootNamespace)

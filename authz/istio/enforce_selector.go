@@ -17,7 +17,7 @@ const (
 // namespace or the whole mesh.
 func (e *enforcementQuery) checkSelector() {
 	if SelectsNobody(e.policy.Spec.GetSelector()) {
-		e.addTrap(trapEmptySelector, "selector")
+		e.addPitfall(pitfallEmptySelector, "selector")
 	}
 	found := false
 	var ambient, outside []*Workload
@@ -27,18 +27,18 @@ func (e *enforcementQuery) checkSelector() {
 		switch g := e.gatewayOf(w); {
 		case g != nil && g.IsWaypoint():
 			if e.policy.Spec.GetSelector() != nil {
-				e.addTrap(trapSelectsWaypoint, "selector", g.object(), g.Name)
+				e.addPitfall(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
 			}
 		case g != nil:
-			e.addEnforcer(ByGateway, g.object(), g.object(), true)
+			e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		case w.Gateway:
-			e.addEnforcer(ByGateway, w.object(), w.object(), true)
+			e.addEnforcer(ByGateway, w.toObject(), w.toObject(), true)
 		case w.Mode == HasSidecar:
-			e.addEnforcer(BySidecar, w.object(), w.object(), true)
+			e.addEnforcer(BySidecar, w.toObject(), w.toObject(), true)
 		case w.Mode == Ambient:
 			ambient = append(ambient, w)
 		case w.Mode == ModeUnknown:
-			e.addUnknown(namespaceObject(w.Namespace))
+			e.addUnknownObject(namespaceObject(w.Namespace))
 		default:
 			outside = append(outside, w)
 		}
@@ -53,12 +53,12 @@ func (e *enforcementQuery) checkSelector() {
 		if where == e.rootNamespace {
 			where = "" // the policy is mesh-wide
 		}
-		e.addUnknown(Object{Kind: "Workload", Namespace: where})
+		e.addUnknownObject(Object{Kind: "Workload", Namespace: where})
 	case e.policy.Spec.GetSelector() != nil:
-		e.addTrap(trapSelectsNothing, "selector", e.policy.Namespace)
+		e.addPitfall(pitfallSelectsNothing, "selector", e.policy.Namespace)
 	}
 	if len(outside) > 0 && e.policy.Spec.GetSelector() != nil {
-		e.addTrap(trapNotInMesh, "selector", joinWorkloadNames(outside))
+		e.addPitfall(pitfallNotInMesh, "selector", joinWorkloadNames(outside))
 	}
 	if len(ambient) > 0 {
 		e.checkZtunnel(ambient)
@@ -72,13 +72,13 @@ func (e *enforcementQuery) checkSelector() {
 func (e *enforcementQuery) checkGatewaysInScope() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
-		if g.IsWaypoint() || g.Class == eastWestClass || !e.isInScope(g.Namespace) {
+		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.isInScope(g.Namespace) {
 			continue
 		}
-		e.addEnforcer(ByGateway, g.object(), g.object(), true)
+		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		for j, r := range e.policy.Spec.GetRules() {
 			if fields := clientFields(r); e.isAllow() && len(fields) > 0 {
-				e.addTrap(trapAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]), g.object(), g.Name)
+				e.addPitfall(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]), g.toObject(), g.Name)
 				break
 			}
 		}
@@ -109,38 +109,38 @@ func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
 // workloads.
 func (e *enforcementQuery) checkZtunnel(workloads []*Workload) {
 	if e.action() == customAction || e.action() == auditAction {
-		e.addTrap(trapActionAtZtunnel, "action", e.action(), joinWorkloadNames(workloads))
+		e.addPitfall(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
 		return
 	}
 	if e.isDryRun() {
 		if e.version.withholdsZtunnelDryRuns() {
-			e.addTrap(trapDryRunNotSent, "")
+			e.addPitfall(pitfallDryRunNotSent, "")
 			return
 		}
-		e.addTrap(trapDryRunEnforced, "", e.version)
+		e.addPitfall(pitfallDryRunEnforced, "", e.version)
 	}
 	for _, w := range workloads {
-		e.addEnforcer(ByZtunnel, w.object(), w.object(), false)
+		e.addEnforcer(ByZtunnel, w.toObject(), w.toObject(), false)
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
-		effect := effectAtZtunnel(r, e.isAllow())
+		effect := ruleEffectAtZtunnel(r, e.isAllow())
 		if len(effect.httpFields) > 0 {
-			id := trapL7Allow
+			id := pitfallL7AllowAtZtunnel
 			if !e.isAllow() {
-				id = trapL7Deny
+				id = pitfallL7DenyAtZtunnel
 				if effect.neverMatches {
-					id = trapL7DenyNeverMatches
+					id = pitfallL7DenyNeverMatches
 				}
 			}
-			e.addTrap(id, path+"."+effect.httpFields[0], joinNames(effect.httpFields), joinWorkloadNames(workloads))
+			e.addPitfall(id, path+"."+effect.httpFields[0], joinNames(effect.httpFields), joinWorkloadNames(workloads))
 		}
 		for _, f := range effect.droppedFields {
-			id := trapTrustDomain
+			id := pitfallTrustDomainAtZtunnel
 			if effect.neverMatches {
-				id = trapTrustDomainNeverMatches
+				id = pitfallTrustDomainNeverMatches
 			}
-			e.addTrap(id, path+"."+f)
+			e.addPitfall(id, path+"."+f)
 		}
 	}
 }
@@ -190,18 +190,18 @@ func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 		}
 		if g := e.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() &&
 			g.Takes("workload") {
-			note(g, w.object())
+			note(g, w.toObject())
 			if w.Mode == Ambient {
 				ambient[g] = append(ambient[g], w)
 			}
 		}
 	}
 	for _, g := range gateways {
-		id := trapSelectorBehindWaypoint
+		id := pitfallSelectorBehindWaypoint
 		if e.policy.Spec.GetSelector() == nil {
-			id = trapNamespaceWide
+			id = pitfallWaypointIgnoresNamespacePolicy
 		}
-		e.addTrap(id, "", g.object(), joinObjectNames(services[g]), g.Name)
+		e.addPitfall(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
 		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
 			(!e.isDryRun() || !e.version.withholdsZtunnelDryRuns()) {
 			e.checkWaypointAsClient(g, ambient[g])
@@ -214,21 +214,21 @@ func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 // client.
 func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Workload) {
 	if e.isAllow() {
-		if !e.isGatewayAllowedByAll(g, workloads) {
-			e.addTrap(trapWaypointDenied, "rules", g.object(), g.principal())
+		if !e.allWorkloadsAllowGateway(g, workloads) {
+			e.addPitfall(pitfallWaypointDenied, "rules", g.toObject(), g.principal())
 		}
 		return
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		by := clientFields(r)
-		if len(by) == 0 || effectAtZtunnel(r, false).neverMatches {
+		if len(by) == 0 || ruleEffectAtZtunnel(r, false).neverMatches {
 			continue
 		}
 		field := fmt.Sprintf("rules[%d].%s", i, by[0])
 		if mayMatchGateway(r, e.policy.Namespace, g, false) {
-			e.addTrap(trapWaypointDeniedByRule, field, g.object(), g.principal())
+			e.addPitfall(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
 		} else {
-			e.addTrap(trapClientHiddenByWaypoint, field, g.object(), g.Name)
+			e.addPitfall(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
 		}
 	}
 }
@@ -236,18 +236,18 @@ func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Worklo
 // allowsGateway reports whether a rule of the policy may allow g as a client.
 func (e *enforcementQuery) allowsGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return !effectAtZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
+		return !ruleEffectAtZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
 // isGatewayAllowedByAll reports whether g is allowed as a client of every one
 // of workloads, either by this policy or by another ALLOW policy.
-func (e *enforcementQuery) isGatewayAllowedByAll(g *Gateway, workloads []*Workload) bool {
+func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
 	if e.allowsGateway(g) {
 		return true
 	}
 	for _, w := range workloads {
-		if !e.isGatewayAllowedBy(g, w) {
+		if !e.workloadAllowsGateway(g, w) {
 			return false
 		}
 	}
@@ -256,9 +256,9 @@ func (e *enforcementQuery) isGatewayAllowedByAll(g *Gateway, workloads []*Worklo
 
 // isGatewayAllowedBy reports whether some ALLOW policy for the workload w
 // allows g as a client.
-func (e *enforcementQuery) isGatewayAllowedBy(g *Gateway, w *Workload) bool {
+func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool { return e.withPolicy(p).isEnforcedAllowFor(w) && e.withPolicy(p).allowsGateway(g) }
-	selecting, plain := e.candidatePolicies(w)
+	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
 		return true
 	}
@@ -266,11 +266,11 @@ func (e *enforcementQuery) isGatewayAllowedBy(g *Gateway, w *Workload) bool {
 		// A policy without selector labels applies to all workloads in the
 		// namespace, except that an empty selector matches no ambient workload.
 		// The cache key therefore includes the mode.
-		key := admissionKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
-		found, known := e.mesh.admissionCache[key]
+		key := gatewayAllowedKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
+		found, known := e.mesh.gatewayAllowedCache[key]
 		if !known {
 			found = slices.ContainsFunc(list, admits)
-			e.mesh.admissionCache[key] = found
+			e.mesh.gatewayAllowedCache[key] = found
 		}
 		if found {
 			return true

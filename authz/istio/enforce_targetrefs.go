@@ -12,15 +12,15 @@ import (
 // gateways enforce such policies, but ztunnels and sidecars do not.
 func (e *enforcementQuery) checkTargetRefs() {
 	if e.policy.Spec.GetSelector() != nil {
-		e.addTrap(trapSelectorAndTargetRefs, "selector")
+		e.addPitfall(pitfallSelectorAndTargetRefs, "selector")
 	}
 	for i, ref := range targetRefs(e.policy.Spec) {
 		path := fmt.Sprintf("targetRefs[%d]", i)
 		switch {
 		case !isSupportedTarget(ref):
-			e.addTrap(trapTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
+			e.addPitfall(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
 		case ref.GetNamespace() != "" && ref.GetNamespace() != e.policy.Namespace:
-			e.addTrap(trapTargetNamespace, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
+			e.addPitfall(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
 		case ref.GetKind() == "GatewayClass":
 			e.checkGatewayClassRef(ref, path)
 		case ref.GetKind() == "Gateway":
@@ -29,8 +29,8 @@ func (e *enforcementQuery) checkTargetRefs() {
 			e.checkServiceRef(ref, path)
 		}
 	}
-	if e.action() == customAction && e.isDryRun() && e.version.groupsByProvider() && len(e.result.By) > 0 {
-		e.addTrap(trapDryRunCustom, "")
+	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomByProvider() && len(e.result.By) > 0 {
+		e.addPitfall(pitfallDryRunCustomAction, "")
 	}
 }
 
@@ -38,14 +38,14 @@ func (e *enforcementQuery) checkTargetRefs() {
 // namespace, such a reference applies the policy to all waypoints.
 func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	switch {
-	case !e.version.scopesGatewayRefs():
-		e.addTrap(trapClassVersion, path+".kind", e.version)
+	case !e.version.hasNamespacedGatewayRefs():
+		e.addPitfall(pitfallGatewayClassUnsupported, path+".kind", e.version)
 		return
 	case ref.GetName() != WaypointClass:
-		e.addTrap(trapClassName, path+".name", ref.GetName())
+		e.addPitfall(pitfallWrongGatewayClass, path+".name", ref.GetName())
 		return
 	case e.policy.Namespace != e.rootNamespace:
-		e.addTrap(trapClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
+		e.addPitfall(pitfallGatewayClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
 		return
 	}
 	found := false
@@ -56,7 +56,7 @@ func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetRef
 		}
 	}
 	if !found && e.mesh.Partial {
-		e.addUnknown(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
+		e.addUnknownObject(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
 	}
 }
 
@@ -65,14 +65,14 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 	g := e.mesh.gateway(want.Namespace, want.Name)
 	if g == nil {
 		if other := e.mesh.gatewaysByName[want.Name]; other != nil {
-			e.addTrap(trapGatewayInOtherNamespace, path+".name", want, other.object(), other.Namespace)
+			e.addPitfall(pitfallGatewayInOtherNamespace, path+".name", want, other.toObject(), other.Namespace)
 			return
 		}
-		e.reportMissingTarget(want, path, trapGatewayMissing)
+		e.reportMissingTarget(want, path, pitfallGatewayMissing)
 		return
 	}
 	if !g.IsWaypoint() {
-		e.addEnforcer(ByGateway, g.object(), g.object(), true)
+		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		return
 	}
 	e.checkWaypoint(g)
@@ -81,28 +81,28 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 // reportMissingTarget records that the target o was not found. It is reported
 // as unknown if the mesh is partial, and as a pitfall of the given kind
 // otherwise.
-func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind trapKind) {
+func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfallKind) {
 	if e.mesh.Partial {
-		e.addUnknown(o)
+		e.addUnknownObject(o)
 		return
 	}
-	e.addTrap(kind, path+".name", o)
+	e.addPitfall(kind, path+".name", o)
 }
 
 // checkWaypoint analyzes a policy that applies to all traffic through the
 // waypoint g.
 func (e *enforcementQuery) checkWaypoint(g *Gateway) {
 	if g.For == "none" {
-		e.addTrap(trapWaypointForNone, "", g.object())
+		e.addPitfall(pitfallWaypointHandlesNoTraffic, "", g.toObject())
 		return
 	}
-	e.addEnforcer(ByWaypoint, g.object(), g.object(), true)
+	e.addEnforcer(ByWaypoint, g.toObject(), g.toObject(), true)
 	// A waypoint may have thousands of services, and a few examples are
 	// sufficient.
 	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return len(httpFields(r)) > 0
 	}) {
-		for i, s := range e.mesh.tcpServices[g] {
+		for i, s := range e.mesh.tcpServicesByWaypoint[g] {
 			if i == maxListedNames {
 				break
 			}
@@ -110,12 +110,12 @@ func (e *enforcementQuery) checkWaypoint(g *Gateway) {
 		}
 	}
 	for _, s := range e.bypassableServices(g) {
-		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
+		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
 		e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
 	if !used && !e.mesh.Partial {
-		e.addTrap(trapWaypointUnused, "", g.object(), g.Name)
+		e.addPitfall(pitfallWaypointUnused, "", g.toObject(), g.Name)
 	}
 }
 
@@ -131,10 +131,10 @@ func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReferenc
 		}
 	}
 	if elsewhere := e.mesh.servicesByName[want.Kind+"/"+want.Name]; elsewhere != nil {
-		e.addTrap(trapServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
+		e.addPitfall(pitfallServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
 		return
 	}
-	e.reportMissingTarget(want, path, trapServiceMissing)
+	e.reportMissingTarget(want, path, pitfallServiceMissing)
 }
 
 // checkServiceWaypoint analyzes a policy that targets the service s. It records
@@ -142,39 +142,39 @@ func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReferenc
 // the policy.
 func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	if s.WaypointUnknown {
-		e.addUnknown(namespaceObject(s.Namespace))
+		e.addUnknownObject(namespaceObject(s.Namespace))
 		return
 	}
 	if s.Waypoint == nil {
 		if slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
-			e.addTrap(trapNoWaypointSidecars, path, s.Object)
+			e.addPitfall(pitfallSidecarsWithoutWaypoint, path, s.Object)
 		} else {
-			e.addTrap(trapNoWaypoint, path, s.Object)
+			e.addPitfall(pitfallNoWaypoint, path, s.Object)
 		}
 		return
 	}
 	g := e.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
 	switch {
 	case g == nil && e.mesh.Partial:
-		e.addUnknown(Object{
+		e.addUnknownObject(Object{
 			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
 		})
 		return
 	case g == nil:
-		e.addTrap(trapWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
+		e.addPitfall(pitfallWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
 		return
 	case !g.IsWaypoint():
-		e.addTrap(trapNotAWaypoint, path, s.Object, g.object(), g.Class)
+		e.addPitfall(pitfallNotAWaypoint, path, s.Object, g.toObject(), g.Class)
 		return
 	case !g.Takes("service"):
-		e.addTrap(trapWaypointNotForServices, path, s.Object, g.object(), g.For)
+		e.addPitfall(pitfallWaypointNotForServices, path, s.Object, g.toObject(), g.For)
 		return
 	}
 	http, _ := s.portsByProtocol()
-	e.addEnforcer(ByWaypoint, g.object(), s.Object, len(http) > 0)
+	e.addEnforcer(ByWaypoint, g.toObject(), s.Object, len(http) > 0)
 	e.checkTCPPorts(s)
 	if s.Headless {
-		e.addTrap(trapHeadless, path, s.Object)
+		e.addPitfall(pitfallHeadlessService, path, s.Object)
 	}
 	e.checkWaypointBypass(s, g)
 }
@@ -191,25 +191,25 @@ func (e *enforcementQuery) checkTCPPorts(s *Service) {
 		if len(fields) == 0 || !mayMatchPorts(r, tcp) {
 			continue
 		}
-		id := trapTCPPortDeny
+		id := pitfallL7DenyOnTCP
 		if e.isAllow() {
-			id = trapTCPPortAllow
+			id = pitfallL7AllowOnTCP
 		}
-		e.addTrap(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
+		e.addPitfall(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
 	}
 }
 
 // checkWaypointBypass reports a pitfall if clients can reach the workloads of s
 // without passing through its waypoint g.
 func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
-	if e.allowsBypass(s) {
-		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
+	if e.allowsWaypointBypass(s) {
+		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 }
 
 // allowsBypass reports whether s has workloads in the mesh that any client may
 // connect to directly. It returns false if the mesh's policies are not known.
-func (e *enforcementQuery) allowsBypass(s *Service) bool {
+func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
 	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
 		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)
 	})
@@ -218,29 +218,29 @@ func (e *enforcementQuery) allowsBypass(s *Service) bool {
 // bypassableServices returns up to maxListedNames services behind the waypoint
 // g whose workloads any client may connect to directly. The result is cached.
 func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
-	some, known := e.mesh.bypassableCache[g]
+	some, known := e.mesh.bypassableServicesCache[g]
 	if known {
 		return some
 	}
 	for _, s := range e.mesh.servicesByWaypoint[g] {
-		if e.allowsBypass(s) {
+		if e.allowsWaypointBypass(s) {
 			if some = append(some, s); len(some) == maxListedNames {
 				break
 			}
 		}
 	}
-	e.mesh.bypassableCache[g] = some
+	e.mesh.bypassableServicesCache[g] = some
 	return some
 }
 
 // restrictsClients reports whether ALLOW policies restrict which clients may
 // connect to the workload w. The result is cached.
 func (e *enforcementQuery) restrictsClients(w *Workload) bool {
-	closed, known := e.mesh.restrictedCache[w]
+	closed, known := e.mesh.restrictsClientsCache[w]
 	if known {
 		return closed
 	}
-	selecting, plain := e.candidatePolicies(w)
+	selecting, plain := e.candidatePoliciesForWorkload(w)
 	guarded, open := false, false
 	for _, list := range append(plain, selecting) {
 		for _, other := range list {
@@ -255,10 +255,10 @@ func (e *enforcementQuery) restrictsClients(w *Workload) bool {
 				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
 					return true
 				}
-				return len(clientFields(r)) == 0 && !effectAtZtunnel(r, true).neverMatches
+				return len(clientFields(r)) == 0 && !ruleEffectAtZtunnel(r, true).neverMatches
 			})
 		}
 	}
-	e.mesh.restrictedCache[w] = guarded && !open
+	e.mesh.restrictsClientsCache[w] = guarded && !open
 	return guarded && !open
 }

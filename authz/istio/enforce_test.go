@@ -100,7 +100,7 @@ func TestWhoEnforces(t *testing.T) {
 		return // -run selected only some fixtures
 	}
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
-	for _, kind := range trapTemplates {
+	for _, kind := range pitfallMessageTemplates {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
 		matches := func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }
 		if !slices.ContainsFunc(seen, matches) {

@@ -25,7 +25,7 @@ const (
 
 // shadowPrefix returns the shadow_rules_stat_prefix for p. If there are no
 // shadow rules, istiod sends the ALLOW prefix regardless of the action.
-func (p Pair) shadowPrefix() string {
+func (p Pair) shadowStatPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
 		return dryRunDenyPrefix
@@ -38,7 +38,7 @@ func (p Pair) shadowPrefix() string {
 // shadowPrefix returns the prefix of the metadata keys under which the RBAC
 // filter passes its result to ext_authz. It is empty if the provider is
 // unusable.
-func (c *Custom) shadowPrefix() string {
+func (c *Custom) shadowStatPrefix() string {
 	if c.Bad != "" {
 		return ""
 	}
@@ -48,18 +48,18 @@ func (c *Custom) shadowPrefix() string {
 // An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
 // filter that follows it.
 type rbacFilter struct {
-	pair         Pair
-	shadowPrefix string
-	provider     string
-	extAuthz     proto.Message // nil if no provider is called
+	ruleSets         Pair
+	shadowStatPrefix string
+	provider         string
+	extAuthz         proto.Message // nil if no provider is called
 }
 
 // localFilters returns the filters for the AUDIT, DENY and ALLOW actions, in
 // evaluation order.
-func (r *Rules) localFilters() (out []rbacFilter) {
+func (r *Rules) nonCustomFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, rbacFilter{pair: p, shadowPrefix: p.shadowPrefix()})
+			out = append(out, rbacFilter{ruleSets: p, shadowStatPrefix: p.shadowStatPrefix()})
 		}
 	}
 	return out
@@ -69,7 +69,7 @@ func (r *Rules) localFilters() (out []rbacFilter) {
 func (r *Rules) customFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		f := rbacFilter{pair: c.Pair, shadowPrefix: c.shadowPrefix()}
+		f := rbacFilter{ruleSets: c.Pair, shadowStatPrefix: c.shadowStatPrefix()}
 		switch {
 		case c.Bad != "":
 		case r.tcp:
@@ -83,12 +83,12 @@ func (r *Rules) customFilters() (out []rbacFilter) {
 }
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
-	return &httprbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix}
+	return &httprbacv3.RBAC{Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	return &networkrbacv3.RBAC{
-		Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix,
+		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
 		StatPrefix: tcpStatPrefix,
 	}
 }
@@ -98,7 +98,7 @@ func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 // policies; use [Rules.HTTPFilters] to include them.
 func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	var out []*httprbacv3.RBAC
-	for _, f := range append(r.customFilters(), r.localFilters()...) {
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
 		out = append(out, f.httpConfig())
 	}
 	return out
@@ -108,7 +108,7 @@ func (r *Rules) HTTP() []*httprbacv3.RBAC {
 // must have been compiled for a Target with TCP set.
 func (r *Rules) Network() []*networkrbacv3.RBAC {
 	var out []*networkrbacv3.RBAC
-	for _, f := range append(r.customFilters(), r.localFilters()...) {
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
 		out = append(out, f.networkConfig())
 	}
 	return out
@@ -124,13 +124,13 @@ func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 		for i := range filters {
 			out = append(out, httpFilter(httpRBACFilter, filters[i].httpConfig()))
 			if m := filters[i].extAuthz; m != nil {
-				out = append(out, httpFilter(httpExtAuthz, m))
+				out = append(out, httpFilter(httpExtAuthzFilter, m))
 			}
 		}
 	}
 	add(r.customFilters())
 	out = append(out, between...)
-	add(r.localFilters())
+	add(r.nonCustomFilters())
 	return out
 }
 
@@ -138,10 +138,10 @@ func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 // The rules must have been compiled for a Target with TCP set.
 func (r *Rules) NetworkFilters() []*listenerv3.Filter {
 	var out []*listenerv3.Filter
-	for _, f := range append(r.customFilters(), r.localFilters()...) {
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
 		out = append(out, networkFilter(tcpRBACFilter, f.networkConfig()))
 		if f.extAuthz != nil {
-			out = append(out, networkFilter(networkExtAuthz, f.extAuthz))
+			out = append(out, networkFilter(networkExtAuthzFilter, f.extAuthz))
 		}
 	}
 	return out
@@ -172,7 +172,7 @@ func toAny(m proto.Message) *anypb.Any {
 // the requests that match its Shadow set.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
-	for _, f := range append(r.customFilters(), r.localFilters()...) {
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
 		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
 		if r.tcp {
 			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }

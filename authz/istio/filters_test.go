@@ -23,7 +23,7 @@ func TestHTTPFilterOrder(t *testing.T) {
 		customPolicy("p")).HTTPFilters(&hcmv3.HttpFilter{Name: jwtFilterName}) {
 		got = append(got, f.GetName())
 	}
-	if want := []string{httpRBACFilter, httpExtAuthz, jwtFilterName, httpRBACFilter}; !slices.Equal(got, want) {
+	if want := []string{httpRBACFilter, httpExtAuthzFilter, jwtFilterName, httpRBACFilter}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

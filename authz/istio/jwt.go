@@ -109,7 +109,7 @@ func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
 	if _, err := proto.Marshal(o.Spec); err != nil {
 		return []error{o.wrapError(errors.New("contains invalid UTF-8"))}
 	}
-	c := validator{version: t.Version, wrapError: o.wrapError}
+	c := policyValidator{version: t.Version, wrapError: o.wrapError}
 	if !t.Unvalidated {
 		c.checkAttachment(o.Spec)
 	}
@@ -117,7 +117,7 @@ func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
 }
 
 func (o *RequestAuthentication) ruleErrors(t *Target) []error {
-	c := validator{version: t.Version, wrapError: o.wrapError}
+	c := policyValidator{version: t.Version, wrapError: o.wrapError}
 	for i, r := range o.Spec.GetJwtRules() {
 		c.checkJWTRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
 	}
@@ -126,16 +126,16 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 
 // A sourcedJWTRule is a JWT rule together with the object that contains it and
 // its field path in that object.
-type sourcedJWTRule struct {
+type jwtRuleWithOwner struct {
 	*securityv1beta1.JWTRule
-	owner *RequestAuthentication
-	path  string
+	owner     *RequestAuthentication
+	fieldPath string
 }
 
 // sortedJWTRules returns the rules of objects, sorted by issuer. Before that,
 // it puts the objects in the order in which istiod finds them: the waypoint's
 // namespace, the root namespace, then the namespaces of the services.
-func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRule {
+func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithOwner {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
 		namespaces = append(namespaces, o.Namespace)
@@ -143,17 +143,17 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRu
 	slices.SortStableFunc(objects, func(a, b *RequestAuthentication) int {
 		return cmp.Compare(slices.Index(namespaces, a.Namespace), slices.Index(namespaces, b.Namespace))
 	})
-	var out []sourcedJWTRule
+	var out []jwtRuleWithOwner
 	for _, o := range objects {
 		for i, r := range o.Spec.GetJwtRules() {
 			if r != nil {
-				out = append(out, sourcedJWTRule{r, o, fmt.Sprintf("jwtRules[%d]", i)})
+				out = append(out, jwtRuleWithOwner{r, o, fmt.Sprintf("jwtRules[%d]", i)})
 			}
 		}
 	}
 	// The sort is not stable, so the order of rules with the same issuer
 	// depends on the algorithm. istiod uses the same algorithm.
-	slices.SortFunc(out, func(a, b sourcedJWTRule) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
+	slices.SortFunc(out, func(a, b jwtRuleWithOwner) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
 	return out
 }
 
@@ -163,7 +163,7 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRu
 // not reject each other's tokens. If any rule requires a token, satisfying one
 // provider is not sufficient, and the request must meet the requirement of
 // every rule.
-func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
+func (a *Authentication) buildConfig(rules []jwtRuleWithOwner, t *Target) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 	for i, r := range rules {
 		p, err := a.buildProvider(r, t)
 		if err != nil {
-			return r.owner.wrapError(fmt.Errorf("%s.%w", r.path, err))
+			return r.owner.wrapError(fmt.Errorf("%s.%w", r.fieldPath, err))
 		}
 		name := "origins-" + strconv.Itoa(i)
 		config.Providers[name] = p
@@ -187,7 +187,7 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 			RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}},
 		}
 		anyOf = append(anyOf, valid)
-		each = append(each, requiresAny(proto.CloneOf(valid), missing))
+		each = append(each, anyOfJWTRequirement(proto.CloneOf(valid), missing))
 	}
 	requires := each[0]
 	if len(rules) > 1 {
@@ -198,7 +198,7 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 		}
 		requires = all
 		if !required {
-			requires = requiresAny(append(anyOf, all)...)
+			requires = anyOfJWTRequirement(append(anyOf, all)...)
 		}
 	}
 	config.Rules = []*jwtv3.RequirementRule{{
@@ -209,13 +209,13 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 	return nil
 }
 
-func requiresAny(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
+func anyOfJWTRequirement(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 	return &jwtv3.JwtRequirement{
 		RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: list}},
 	}
 }
 
-func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtProvider, error) {
+func (a *Authentication) buildProvider(r jwtRuleWithOwner, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
 		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
 		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
@@ -245,7 +245,7 @@ func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtP
 
 // spaceDelimitedClaims returns the names of the claims whose value is a
 // space-delimited list, such as an OAuth scope.
-func spaceDelimitedClaims(r sourcedJWTRule, v Version) []string {
+func spaceDelimitedClaims(r jwtRuleWithOwner, v Version) []string {
 	if !v.supportsSpaceDelimitedClaims() {
 		return []string{"scope", "permission"}
 	}
@@ -261,7 +261,7 @@ var headerNameRegexp = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 // checkJWTRule validates r as istiod's admission webhook does. If unvalidated
 // is set, it checks only that the istiod version supports the fields that r
 // uses.
-func (c *validator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
+func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
 	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.supportsSpaceDelimitedClaims() {
 		c.addError(path+".spaceDelimitedClaims",
 			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))

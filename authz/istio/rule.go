@@ -28,25 +28,25 @@ type ruleTranslator struct {
 // not have. M is the type of the generated matchers, a permission or a
 // principal.
 type ruleField[M any] struct {
-	path              string // field path in the rule, for errors
+	fieldPath         string // field path in the rule, for errors
 	values, notValues []string
 	httpOnly          bool
-	matchValue        func(value string) (M, error)
+	buildValueMatcher func(value string) (M, error)
 	// matchAllValues, if set, is used instead of matchValue. It returns a
 	// single matcher for a list of values.
-	matchAllValues func(values []string) (M, error)
+	buildListMatcher func(values []string) (M, error)
 	// matchField, if set, is used instead of matchValue and matchAllValues. It
 	// returns the final matchers for both values and notValues.
-	matchField func(f *ruleField[M]) ([]M, error)
+	buildFieldMatchers func(f *ruleField[M]) ([]M, error)
 }
 
 // An unsupportedError reports a field that the selected istiod version does not
 // support. It fails the translation, unlike the errors on which istiod drops a
 // value or a rule.
-type unsupportedError struct{ error }
+type unsupportedFieldError struct{ error }
 
-func unsupportedf(format string, args ...any) error {
-	return unsupportedError{fmt.Errorf(format, args...)}
+func unsupportedFieldErrorf(format string, args ...any) error {
+	return unsupportedFieldError{fmt.Errorf(format, args...)}
 }
 
 // errRuleDropped indicates that istiod drops the whole rule. The reason has
@@ -119,9 +119,9 @@ func (t *ruleTranslator) splitConditions(
 	var principals []ruleField[*rbacv3.Principal]
 	for i, c := range when {
 		path := fmt.Sprintf("when[%d]", i)
-		if f, ok := permissionCondition(path, c); ok {
+		if f, ok := translatePermissionCondition(path, c); ok {
 			permissions = append(permissions, f)
-		} else if f, ok := t.principalCondition(path, c); ok {
+		} else if f, ok := t.translatePrincipalCondition(path, c); ok {
 			principals = append(principals, f)
 		} else {
 			return nil, nil, t.dropRule(fmt.Sprintf("%s.key: unknown attribute %q", path, c.GetKey()))
@@ -147,15 +147,15 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllow {
 				t.dropReasons = append(t.dropReasons,
-					f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
+					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errRuleDropped
 			}
 			t.dropReasons = append(t.dropReasons,
-				f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
+				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
-		if f.matchField != nil {
-			parts, err := f.matchField(f)
+		if f.buildFieldMatchers != nil {
+			parts, err := f.buildFieldMatchers(f)
 			if err != nil {
 				return nil, err
 			}
@@ -185,19 +185,19 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	if len(values) == 0 {
 		return nil, nil
 	}
-	if f.matchAllValues != nil {
-		m, err := f.matchAllValues(values)
+	if f.buildListMatcher != nil {
+		m, err := f.buildListMatcher(values)
 		if err != nil {
-			return nil, t.dropValue(f.path, err)
+			return nil, t.dropValue(f.fieldPath, err)
 		}
 		return []M{m}, nil
 	}
 	var list []M
 	for _, v := range values {
-		m, err := f.matchValue(v)
+		m, err := f.buildValueMatcher(v)
 		if err == nil {
 			list = append(list, m)
-		} else if err := t.dropValue(f.path, err); err != nil {
+		} else if err := t.dropValue(f.fieldPath, err); err != nil {
 			return nil, err
 		}
 	}
@@ -211,7 +211,7 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 // returns nil if the translation of the rule can continue without the value,
 // and otherwise the error that ends it.
 func (t *ruleTranslator) dropValue(path string, err error) error {
-	if errors.As(err, new(unsupportedError)) {
+	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	if t.isAllow {

@@ -14,9 +14,9 @@ import (
 // filter state. Older releases match the connection's peer.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.matchesTunnelPeerIP() {
-		f.matchField = t.tunnelPeerPrincipals
+		f.buildFieldMatchers = t.tunnelPeerPrincipals
 	} else {
-		f.matchValue = directRemoteIPPrincipal
+		f.buildValueMatcher = directRemoteIPPrincipal
 	}
 	return f
 }
@@ -40,7 +40,7 @@ func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) (
 		values []string
 		inside bool // the address must be in one of the ranges
 	}{{f.values, true}, {f.notValues, false}} {
-		ranges, err := t.parseCIDRs(f.path, side.values)
+		ranges, err := t.parseCIDRs(f.fieldPath, side.values)
 		if err != nil {
 			return nil, err
 		}

@@ -40,7 +40,7 @@ func unknownActionError(p *Policy) error {
 //   - The dry-run annotation is accepted on AUDIT policies and on CUSTOM
 //     policies, which it makes stricter (see [Custom]).
 func validatePolicy(p *Policy, v Version) []error {
-	c := validator{version: v, wrapError: p.wrapError}
+	c := policyValidator{version: v, wrapError: p.wrapError}
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
 	switch {
 	case custom && len(p.Spec.GetRules()) > 0 && p.Spec.GetProvider().GetName() == "":
@@ -69,13 +69,13 @@ func validatePolicy(p *Policy, v Version) []error {
 }
 
 // A validator collects the validation errors of one object.
-type validator struct {
+type policyValidator struct {
 	version   Version
 	wrapError func(error) error // adds the object's name to an error
 	errs      []error
 }
 
-func (c *validator) addError(path string, err error) {
+func (c *policyValidator) addError(path string, err error) {
 	if err != nil {
 		c.errs = append(c.errs, c.wrapError(fmt.Errorf("%s: %w", path, err)))
 	}
@@ -83,7 +83,7 @@ func (c *validator) addError(path string, err error) {
 
 // checkValues validates each of values with check, which may be nil. An empty
 // value is always an error.
-func (c *validator) checkValues(path string, values []string, check func(string) error) {
+func (c *policyValidator) checkValues(path string, values []string, check func(string) error) {
 	for _, v := range values {
 		if v == "" {
 			c.addError(path, errors.New("values must not be empty"))
@@ -95,7 +95,7 @@ func (c *validator) checkValues(path string, values []string, check func(string)
 
 // checkAttachment validates the selector, targetRef and targetRefs of an
 // AuthorizationPolicy or RequestAuthentication.
-func (c *validator) checkAttachment(p attachablePolicy) {
+func (c *policyValidator) checkAttachment(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
 			c.addError("selector.matchLabels",
@@ -132,7 +132,7 @@ func (c *validator) checkAttachment(p attachablePolicy) {
 			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
-		case ref.GetKind() == "GatewayClass" && !c.version.scopesGatewayRefs():
+		case ref.GetKind() == "GatewayClass" && !c.version.hasNamespacedGatewayRefs():
 			c.addError(path+".kind",
 				fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
 					"1.25 or later", c.version))
@@ -140,9 +140,9 @@ func (c *validator) checkAttachment(p attachablePolicy) {
 	}
 }
 
-var errIdentityInCustom = errors.New("identity fields are not supported with action CUSTOM")
+var errIdentityInCustomAction = errors.New("identity fields are not supported with action CUSTOM")
 
-func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
+func (c *policyValidator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
 	// Each entry has a field name, its values and their validation function.
 	// Identity fields are not allowed with action CUSTOM.
 	lists := []struct {
@@ -171,7 +171,7 @@ func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom b
 		empty = false
 		c.checkValues(path+"."+l.name, l.values, l.check)
 		if custom && l.identity {
-			c.addError(path+"."+l.name, errIdentityInCustom)
+			c.addError(path+"."+l.name, errIdentityInCustomAction)
 		}
 	}
 	if empty {
@@ -183,7 +183,7 @@ func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom b
 		c.addError(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
 	}
 	for _, l := range [][]string{s.GetServiceAccounts(), s.GetNotServiceAccounts()} {
-		c.addError(path+".serviceAccounts", validateAccountCount(l))
+		c.addError(path+".serviceAccounts", validateServiceAccountCount(l))
 	}
 	if accounts > 0 && !c.version.supportsServiceAccounts() {
 		c.addError(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", c.version))
@@ -193,7 +193,7 @@ func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom b
 	}
 }
 
-func (c *validator) checkOperation(path string, o *securityv1beta1.Operation) {
+func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operation) {
 	lists := []struct {
 		name   string
 		values []string
@@ -214,9 +214,9 @@ func (c *validator) checkOperation(path string, o *securityv1beta1.Operation) {
 	}
 }
 
-func (c *validator) checkCondition(path string, w *securityv1beta1.Condition, custom bool) {
+func (c *policyValidator) checkCondition(path string, w *securityv1beta1.Condition, custom bool) {
 	key := w.GetKey()
-	check, err := c.valueCheckFor(key)
+	check, err := c.valueValidatorForKey(key)
 	if err != nil {
 		c.addError(path+".key", err)
 		return
@@ -228,23 +228,23 @@ func (c *validator) checkCondition(path string, w *securityv1beta1.Condition, cu
 	c.checkValues(path+".notValues", w.GetNotValues(), check)
 	switch key {
 	case "source.serviceAccount":
-		c.addError(path+".values", validateAccountCount(w.GetValues()))
-		c.addError(path+".notValues", validateAccountCount(w.GetNotValues()))
+		c.addError(path+".values", validateServiceAccountCount(w.GetValues()))
+		c.addError(path+".notValues", validateServiceAccountCount(w.GetNotValues()))
 		fallthrough
 	case "source.namespace", "source.trustDomain", "source.principal":
 		if custom {
-			c.addError(path+".key", errIdentityInCustom)
+			c.addError(path+".key", errIdentityInCustomAction)
 		}
 	}
 	if custom && strings.HasPrefix(key, "request.auth.") {
-		c.addError(path+".key", errIdentityInCustom)
+		c.addError(path+".key", errIdentityInCustomAction)
 	}
 }
 
 // valueCheckFor returns the validation function for the values of the condition
 // attribute key, or nil if any value is valid. It returns an error if the
 // attribute is invalid or unknown.
-func (c *validator) valueCheckFor(key string) (func(string) error, error) {
+func (c *policyValidator) valueValidatorForKey(key string) (func(string) error, error) {
 	unknown := func(hint string) error { return fmt.Errorf("unknown attribute %q%s", key, hint) }
 	switch key {
 	case "":
@@ -297,7 +297,7 @@ func validatePort(v string) error {
 
 // validateAccountCount enforces the API's limit of 16 service accounts per
 // list.
-func validateAccountCount(list []string) error {
+func validateServiceAccountCount(list []string) error {
 	if len(list) > 16 {
 		return fmt.Errorf("too many service accounts (%d): at most 16 are allowed", len(list))
 	}
@@ -339,8 +339,8 @@ var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
 // validatePath validates the path v, which may be a template. Braces are
 // allowed only as {*} or {**}, and only as a whole segment.
-func (c *validator) validatePath(v string) error {
-	strict := c.version.hasStrictTemplates()
+func (c *policyValidator) validatePath(v string) error {
+	strict := c.version.hasStrictPathTemplates()
 	path := v
 	if strict {
 		path = strings.Trim(v, "/")

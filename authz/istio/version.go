@@ -29,8 +29,8 @@ const (
 // form. latestKnownVersion is the last release whose release notes were
 // reviewed.
 const (
-	oldestVersion      = V124
-	latestKnownVersion = V132 + 1
+	oldestSupportedVersion = V124
+	latestKnownVersion     = V132 + 1
 )
 
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
@@ -59,7 +59,7 @@ func ParseVersion(s string) (Version, error) {
 		return 0, bad
 	}
 	v := Version(min(n[1], 255)<<8 | min(n[2], 255))
-	if v < oldestVersion {
+	if v < oldestSupportedVersion {
 		return 0, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
 	}
 	if v > latestKnownVersion {
@@ -97,7 +97,7 @@ func (v Version) orNewest() Version {
 // given releases. For a backported fix, pass the first fixed release of each
 // minor version, oldest first. All minor versions after the last one listed
 // include the change.
-func (v Version) hasChangeFrom(releases ...Version) bool {
+func (v Version) includesChangeSince(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
@@ -111,29 +111,29 @@ func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
-func (v Version) supportsServiceAccounts() bool { return v.hasChangeFrom(newVersion(25, 0)) }
+func (v Version) supportsServiceAccounts() bool { return v.includesChangeSince(newVersion(25, 0)) }
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
-func (v Version) supportsTrustDomains() bool { return v.hasChangeFrom(newVersion(30, 2)) }
+func (v Version) supportsTrustDomains() bool { return v.includesChangeSince(newVersion(30, 2)) }
 
 // scopesGatewayRefs reports whether, in release v, a policy that targets a
 // Gateway must be in the Gateway's namespace, and a policy in the root
 // namespace may target the GatewayClass. In earlier releases, a service's
 // filter chains used only the policies in the service's namespace, and a
 // Gateway was matched by name regardless of its namespace.
-func (v Version) scopesGatewayRefs() bool { return v.hasChangeFrom(newVersion(25, 0)) }
+func (v Version) hasNamespacedGatewayRefs() bool { return v.includesChangeSince(newVersion(25, 0)) }
 
 // hasStrictTemplates reports whether release v requires that {**} is the last
 // wildcard in a path template, and that literal segments consist of valid path
 // characters.
-func (v Version) hasStrictTemplates() bool { return v.hasChangeFrom(newVersion(25, 0)) }
+func (v Version) hasStrictPathTemplates() bool { return v.includesChangeSince(newVersion(25, 0)) }
 
 // escapesServiceAccounts reports whether release v escapes service account
 // names when it inserts them into a regular expression (CVE-2026-39350).
 // Namespaces and principals were fixed later; see escapesAllNames.
 func (v Version) escapesServiceAccounts() bool {
-	return v.hasChangeFrom(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
+	return v.includesChangeSince(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
@@ -143,47 +143,51 @@ const (
 	nameEscapingReleases    = "1.28.7, 1.29.3, 1.30"
 )
 
-func (v Version) escapesAllNames() bool { return v.hasChangeFrom(newVersion(28, 7), newVersion(29, 3)) }
+func (v Version) escapesAllNames() bool {
+	return v.includesChangeSince(newVersion(28, 7), newVersion(29, 3))
+}
 
 // groupsByProvider reports whether release v groups CUSTOM policies by
 // extension provider and includes the provider's name in their keys.
-func (v Version) groupsByProvider() bool { return v.hasChangeFrom(newVersion(30, 0)) }
+func (v Version) groupsCustomByProvider() bool { return v.includesChangeSince(newVersion(30, 0)) }
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
-func (v Version) supportsSpaceDelimitedClaims() bool { return v.hasChangeFrom(newVersion(28, 0)) }
+func (v Version) supportsSpaceDelimitedClaims() bool { return v.includesChangeSince(newVersion(28, 0)) }
 
 // supportsRequiredTokens reports whether a RequestAuthentication may require a
 // token in release v.
-func (v Version) supportsRequiredTokens() bool { return v.hasChangeFrom(newVersion(32, 0)) }
+func (v Version) supportsRequiredTokens() bool { return v.includesChangeSince(newVersion(32, 0)) }
 
 // hasSafePlaceholderKey reports whether release v replaces a JWKS that it could
 // not fetch with a key whose private key was discarded. In earlier releases,
 // the private key was published in istiod's source code.
-func (v Version) hasSafePlaceholderKey() bool {
-	return v.hasChangeFrom(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
+func (v Version) hasSafePlaceholderJWKS() bool {
+	return v.includesChangeSince(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
 // ignoresMethodCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) ignoresMethodCase() bool {
-	return v.hasChangeFrom(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
+	return v.includesChangeSince(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
 // ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
-func (v Version) ignoresHostCase() bool { return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4)) }
+func (v Version) ignoresHostCase() bool {
+	return v.includesChangeSince(newVersion(30, 8), newVersion(31, 4))
+}
 
 // matchesTunnelPeerIP reports whether release v matches ipBlocks and source.ip
 // against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases,
 // an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) matchesTunnelPeerIP() bool {
-	return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4))
+	return v.includesChangeSince(newVersion(30, 8), newVersion(31, 4))
 }
 
 // withholdsZtunnelDryRuns reports whether release v checks the dry-run
 // annotation before it sends a policy to ztunnel. Earlier releases send dry-run
 // policies, and ztunnel enforces them.
-func (v Version) withholdsZtunnelDryRuns() bool { return v.hasChangeFrom(newVersion(25, 2)) }
+func (v Version) withholdsZtunnelDryRuns() bool { return v.includesChangeSince(newVersion(25, 2)) }

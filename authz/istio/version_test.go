@@ -51,14 +51,14 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 		since string
 	}{
 		"service accounts":       {Version.supportsServiceAccounts, "- 0 0 0 0 0 0 0"},
-		"policies for a class":   {Version.scopesGatewayRefs, "- 0 0 0 0 0 0 0"},
-		"templates checked":      {Version.hasStrictTemplates, "- 0 0 0 0 0 0 0"},
+		"policies for a class":   {Version.hasNamespacedGatewayRefs, "- 0 0 0 0 0 0 0"},
+		"templates checked":      {Version.hasStrictPathTemplates, "- 0 0 0 0 0 0 0"},
 		"claims with spaces":     {Version.supportsSpaceDelimitedClaims, "- - - - 0 0 0 0"},
 		"required tokens":        {Version.supportsRequiredTokens, "- - - - - - - - 0"},
 		"accounts quoted":        {Version.escapesServiceAccounts, "- - - 9 6 2 0 0"},
 		"names quoted":           {Version.escapesAllNames, "- - - - 7 3 0 0"},
-		"discarded key":          {Version.hasSafePlaceholderKey, "- - - 8 5 1 0 0"},
-		"providers told apart":   {Version.groupsByProvider, "- - - - - - 0 0"},
+		"discarded key":          {Version.hasSafePlaceholderJWKS, "- - - 8 5 1 0 0"},
+		"providers told apart":   {Version.groupsCustomByProvider, "- - - - - - 0 0"},
 		"trust domains":          {Version.supportsTrustDomains, "- - - - - - 2 0"},
 		"dry run before ztunnel": {Version.withholdsZtunnelDryRuns, "- 2 0 0 0 0 0 0"},
 		"methods in any case":    {Version.ignoresMethodCase, "- - - - - 9 6 2"},

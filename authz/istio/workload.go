@@ -73,7 +73,7 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 // the rule matches nothing there. If ztunnel cannot evaluate some attributes of
 // r, reason names them.
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
-	e := effectAtZtunnel(r, allow)
+	e := ruleEffectAtZtunnel(r, allow)
 	if lost := slices.Concat(e.httpFields, e.droppedFields); len(lost) > 0 {
 		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
 			", so the rule is enforced without that condition"
@@ -94,7 +94,7 @@ func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securit
 		}
 	}
 	for _, from := range r.GetFrom() {
-		if len(nonEmptyFields("", l4SourceLists(from.GetSource()))) == 0 {
+		if len(nonEmptyFields("", l4SourceFields(from.GetSource()))) == 0 {
 			continue
 		}
 		s := proto.CloneOf(from.GetSource())

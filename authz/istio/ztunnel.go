@@ -18,7 +18,7 @@ import (
 
 // A ztunnelEffect describes how a rule changes when istiod converts it for
 // ztunnel.
-type ztunnelEffect struct {
+type ztunnelRuleEffect struct {
 	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
 	// that has any.
 	httpFields []string
@@ -29,13 +29,13 @@ type ztunnelEffect struct {
 	neverMatches bool
 }
 
-func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
-	var e ztunnelEffect
+func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect {
+	var e ztunnelRuleEffect
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
 		e.httpFields = append(e.httpFields,
-			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(o))...)
+			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
 		}
@@ -44,12 +44,12 @@ func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
 		e.httpFields = append(e.httpFields, nonEmptyFields(path,
-			append(jwtSourceLists(s), namedList{"remoteIpBlocks", s.GetRemoteIpBlocks()},
-				namedList{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []namedList{
+			append(jwtSourceFields(s), policyListField{"remoteIpBlocks", s.GetRemoteIpBlocks()},
+				policyListField{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []policyListField{
 			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
 		})...)
-		if len(nonEmptyFields("", l4SourceLists(s))) > 0 {
+		if len(nonEmptyFields("", l4SourceFields(s))) > 0 {
 			froms++
 		}
 	}
@@ -67,14 +67,14 @@ func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
 }
 
 // A namedList is the name and the values of a list field of a policy.
-type namedList struct {
+type policyListField struct {
 	name   string
 	values []string
 }
 
 // nonEmptyFields returns the names of the lists that have values, each prefixed
 // with path.
-func nonEmptyFields(path string, lists []namedList) (out []string) {
+func nonEmptyFields(path string, lists []policyListField) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
 			out = append(out, path+l.name)
@@ -84,8 +84,8 @@ func nonEmptyFields(path string, lists []namedList) (out []string) {
 }
 
 // httpOperationLists returns the fields of o that require HTTP.
-func httpOperationLists(o *securityv1beta1.Operation) []namedList {
-	return []namedList{
+func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
+	return []policyListField{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
 		{"notMethods", o.GetNotMethods()},
 		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
@@ -94,16 +94,16 @@ func httpOperationLists(o *securityv1beta1.Operation) []namedList {
 
 // jwtSourceLists returns the fields of s that match a JWT and therefore require
 // HTTP.
-func jwtSourceLists(s *securityv1beta1.Source) []namedList {
-	return []namedList{
+func jwtSourceFields(s *securityv1beta1.Source) []policyListField {
+	return []policyListField{
 		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
 	}
 }
 
 // l4SourceLists returns the fields of s that ztunnel evaluates, which are those
 // that identify the client of a connection.
-func l4SourceLists(s *securityv1beta1.Source) []namedList {
-	return []namedList{
+func l4SourceFields(s *securityv1beta1.Source) []policyListField {
+	return []policyListField{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
 		{"notNamespaces", s.GetNotNamespaces()},
 		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()},
@@ -115,10 +115,10 @@ func l4SourceLists(s *securityv1beta1.Source) []namedList {
 // only for HTTP traffic.
 func httpFields(r *securityv1beta1.Rule) (out []string) {
 	for i, to := range r.GetTo() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(to.GetOperation()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(to.GetOperation()))...)
 	}
 	for i, from := range r.GetFrom() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), jwtSourceLists(from.GetSource()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), jwtSourceFields(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if strings.HasPrefix(w.GetKey(), "request.") {
@@ -132,7 +132,7 @@ func httpFields(r *securityv1beta1.Rule) (out []string) {
 // a connection.
 func clientFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceLists(from.GetSource()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if slices.Contains([]string{"source.ip", "source.namespace", "source.principal"}, w.GetKey()) {
@@ -148,7 +148,7 @@ func ipFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i),
-			[]namedList{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+			[]policyListField{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
 	}
 	for i, w := range r.GetWhen() {
 		if w.GetKey() == "source.ip" {
@@ -196,15 +196,15 @@ func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allo
 		}
 	}
 	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
-		return len(nonEmptyFields("", l4SourceLists(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
+		return len(nonEmptyFields("", l4SourceFields(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
 	})
 }
 
 // A ztunnelClient is the client of a connection as ztunnel sees it.
 type ztunnelClient struct {
-	namespace, account string
-	policyNamespace    string // default namespace for serviceAccounts
-	addressMatches     bool
+	namespace, serviceAccount string
+	policyNamespace           string // default namespace for serviceAccounts
+	addressMatches            bool
 }
 
 func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
@@ -233,7 +233,7 @@ func (c ztunnelClient) matchesPrincipal(v string) bool {
 	if td == "" || strings.Contains(td, "*") {
 		td = defaultTrustDomain
 	}
-	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.account))
+	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.serviceAccount))
 }
 
 func (c ztunnelClient) matchesServiceAccount(v string) bool {
@@ -241,7 +241,7 @@ func (c ztunnelClient) matchesServiceAccount(v string) bool {
 	if !ok {
 		ns, sa = c.policyNamespace, v
 	}
-	return ns == c.namespace && sa == c.account
+	return ns == c.namespace && sa == c.serviceAccount
 }
 
 // matchesWildcard reports whether s matches pattern, which may have a * at one
@@ -275,11 +275,11 @@ func (e *enforcementQuery) checkRuleValues() {
 			}
 		}
 		if fields := ipFields(r); atWaypoint && len(fields) > 0 {
-			id := trapIPDeny
+			id := pitfallIPDenyAtWaypoint
 			if e.isAllow() {
-				id = trapIPAllow
+				id = pitfallIPAllowAtWaypoint
 			}
-			e.addTrap(id, path+fields[0], joinNames(fields))
+			e.addPitfall(id, path+fields[0], joinNames(fields))
 		}
 	}
 }
@@ -289,9 +289,9 @@ func (e *enforcementQuery) checkRuleValues() {
 func (e *enforcementQuery) checkPrincipalFormat(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
-			e.addTrap(trapSPIFFEPrefix, field, p, rest)
+			e.addPitfall(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
 		} else if _, err := netip.ParseAddr(p); err == nil {
-			e.addTrap(trapAddressAsPrincipal, field, p)
+			e.addPitfall(pitfallAddressAsPrincipal, field, p)
 		}
 	}
 }

@@ -5,17 +5,17 @@ import "slices"
 // A byteClass specifies how canonicalize treats a byte of a path. The classes
 // are those of the URL library that Envoy uses, which implements the path state
 // of the WHATWG URL standard and decodes unreserved characters.
-type byteClass uint8
+type pathByteClass uint8
 
 const (
-	classKeep    byteClass = iota // unchanged, whether escaped or not
-	classEncode                   // written as %XX; an escape is kept
-	classDecode                   // unreserved; an escape is decoded
-	classDot                      // ".", which may form a dot segment
-	classInvalid                  // NUL, escaped or not; rejects the path
+	classKeep    pathByteClass = iota // unchanged, whether escaped or not
+	classEncode                       // written as %XX; an escape is kept
+	classDecode                       // unreserved; an escape is decoded
+	classDot                          // ".", which may form a dot segment
+	classInvalid                      // NUL, escaped or not; rejects the path
 )
 
-var byteClasses = func() (t [256]byteClass) {
+var pathByteClasses = func() (t [256]pathByteClass) {
 	for c := range t {
 		if c < 0x21 || c > 0x7e {
 			t[c] = classEncode
@@ -45,7 +45,7 @@ func isCanonical(path string) bool {
 		return false
 	}
 	for i := 0; i < len(path); i++ {
-		switch byteClasses[path[i]] {
+		switch pathByteClasses[path[i]] {
 		case classEncode, classInvalid: // includes "%"
 			return false
 		case classDot:
@@ -76,11 +76,11 @@ func canonicalize(path string) (string, bool) {
 			out = append(out, '/')
 			i++
 
-		case len(out) > 0 && out[len(out)-1] == '/' && dotLen(path[i:]) > 0:
+		case len(out) > 0 && out[len(out)-1] == '/' && leadingDotLen(path[i:]) > 0:
 			// The segment starts with a dot, which may be escaped.
 			rest := path[i:]
-			one := dotLen(rest)
-			two := dotLen(rest[one:])
+			one := leadingDotLen(rest)
+			two := leadingDotLen(rest[one:])
 			switch {
 			case atSegmentEnd(rest[one:]): // ".": drop the segment and its slash
 				i += one
@@ -110,18 +110,18 @@ func canonicalize(path string) (string, bool) {
 				stray = len(out)
 				out = append(out, '%')
 				i++
-			case byteClasses[v] == classDecode || byteClasses[v] == classDot:
+			case pathByteClasses[v] == classDecode || pathByteClasses[v] == classDot:
 				out = append(out, v)
 				i += 3
 				out = escapeStrayPercent(out, stray, path[i:])
 			default:
-				ok = ok && byteClasses[v] != classInvalid
+				ok = ok && pathByteClasses[v] != classInvalid
 				out = append(out, path[i:i+3]...)
 				i += 3
 			}
 
-		case byteClasses[c] == classEncode || byteClasses[c] == classInvalid:
-			ok = ok && byteClasses[c] != classInvalid
+		case pathByteClasses[c] == classEncode || pathByteClasses[c] == classInvalid:
+			ok = ok && pathByteClasses[c] != classInvalid
 			const hex = "0123456789ABCDEF"
 			out = append(out, '%', hex[c>>4], hex[c&15])
 			i++
@@ -157,7 +157,7 @@ func escapeStrayPercent(out []byte, stray int, rest string) []byte {
 
 // dotLen returns the length of a leading "." or "%2e" in s, or 0 if there is
 // none.
-func dotLen(s string) int {
+func leadingDotLen(s string) int {
 	switch {
 	case s != "" && s[0] == '.':
 		return 1

@@ -15,12 +15,12 @@ import (
 
 // compile parses sources and returns the chain of policies that apply to the
 // application.
-func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
+func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
 		return nil, stripErrorTypes(err)
 	}
-	if len(set.Chains) > 0 {
+	if len(set.FilterChains) > 0 {
 		return nil, errors.New("the files contain Envoy configuration instead of AuthorizationPolicy resources: " +
 			"convert them with \"waypoint authz convert\"")
 	}
@@ -76,17 +76,17 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 // serviceTarget returns the target for the Service that the application
 // implements.
 func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
-	choice := manifest.TargetOptions{For: o.For}
-	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
+	choice := manifest.TargetOptions{TargetName: o.For}
+	if choice.TargetName == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 		return len(manifest.TargetRefs(&p.Policy)) > 0
 	}) {
 		namespace, err := inferNamespace(set)
 		if err != nil {
 			return manifest.Target{}, err
 		}
-		choice.For = "Service/" + namespace + "/program" // no policy refers to the name
+		choice.TargetName = "Service/" + namespace + "/program" // no policy refers to the name
 	}
-	target, err := set.Target(choice)
+	target, err := set.ResolveTarget(choice)
 	if err != nil {
 		return target, errors.New(strings.NewReplacer("--for", "Options.For", "--waypoint",
 			"Options.For with a Gateway").Replace(err.Error()))
@@ -134,7 +134,7 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 		}
 		if o.For != "" {
 			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s has a selector: set Options.Labels to the labels of "+
-				"this application's pods", p.PlaceOf("spec.selector"), p.Namespace, p.Name)
+				"this application's pods", p.FieldLocation("spec.selector"), p.Namespace, p.Name)
 		}
 		if t.Workload.Labels == nil {
 			t.Workload.Labels = labels
@@ -142,7 +142,7 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 		if !maps.Equal(t.Workload.Labels, labels) {
 			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s selects different pods than an earlier policy: set "+
 				"Options.Labels to the labels of this application's pods",
-				p.PlaceOf("spec.selector"), p.Namespace, p.Name)
+				p.FieldLocation("spec.selector"), p.Namespace, p.Name)
 		}
 	}
 	return t, nil

@@ -19,13 +19,13 @@ import (
 // exhausting the application's memory. For comparison, twenty thousand policies
 // take about 10 MB.
 const (
-	maxTotalBytes = 256 << 20
-	maxDirDepth   = 32 // levels of nested directories
+	maxTotalPolicyBytes = 256 << 20
+	maxDirDepth         = 32 // levels of nested directories
 )
 
 // A fileSnapshot holds the contents of the policy files at one point in time.
 type fileSnapshot struct {
-	sources []manifest.Source
+	sources []manifest.SourceFile
 	digest  [sha256.Size]byte // hash of the names, contents and err
 	err     error             // errors from reading the files
 }
@@ -33,7 +33,7 @@ type fileSnapshot struct {
 // readSnapshot reads all policy files under paths into memory, so that later
 // steps work on the contents at that time.
 func (o *Options) readSnapshot(paths []string) fileSnapshot {
-	r := fileReader{fsys: o.FS, visitedDirs: map[string]bool{}}
+	r := policyFileReader{fsys: o.FS, visitedDirs: map[string]bool{}}
 	if len(paths) == 0 {
 		r.errs = append(r.errs, errors.New("no input: specify at least one file or directory"))
 	}
@@ -53,17 +53,17 @@ func (o *Options) readSnapshot(paths []string) fileSnapshot {
 	return out
 }
 
-type fileReader struct {
+type policyFileReader struct {
 	fsys fs.FS // if nil, the OS file system is used
 	// visitedDirs holds the real paths of the directories read so far, because
 	// symbolic links can form cycles.
 	visitedDirs map[string]bool
-	sources     []manifest.Source
+	sources     []manifest.SourceFile
 	totalBytes  int64
 	errs        []error
 }
 
-func (r *fileReader) addPath(name string) {
+func (r *policyFileReader) addPath(name string) {
 	info, err := r.stat(name)
 	switch {
 	case err != nil:
@@ -78,7 +78,7 @@ func (r *fileReader) addPath(name string) {
 	}
 }
 
-func (r *fileReader) addDir(name string, depth int) {
+func (r *policyFileReader) addDir(name string, depth int) {
 	if depth > maxDirDepth {
 		r.errs = append(r.errs, fmt.Errorf("%s: directories are nested more than %d levels deep", name, maxDirDepth))
 		return
@@ -123,23 +123,23 @@ func isManifest(name string) bool {
 		name != "kustomization.yml"
 }
 
-func (r *fileReader) addFile(name string, info fs.FileInfo, inDir bool) {
+func (r *policyFileReader) addFile(name string, info fs.FileInfo, inDir bool) {
 	if !info.Mode().IsRegular() {
 		r.errs = append(r.errs, fmt.Errorf("%s: not a regular file or directory", name))
 		return
 	}
-	data, err := r.readFile(name, maxTotalBytes-r.totalBytes+1)
-	if r.totalBytes += int64(len(data)); err == nil && r.totalBytes > maxTotalBytes {
-		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxTotalBytes>>20)
+	data, err := r.readFile(name, maxTotalPolicyBytes-r.totalBytes+1)
+	if r.totalBytes += int64(len(data)); err == nil && r.totalBytes > maxTotalPolicyBytes {
+		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxTotalPolicyBytes>>20)
 	}
 	if err != nil {
 		r.errs = append(r.errs, err)
 		return
 	}
-	r.sources = append(r.sources, manifest.Source{Name: name, Data: data, FromDirectory: inDir})
+	r.sources = append(r.sources, manifest.SourceFile{Name: name, Data: data, FromDirectory: inDir})
 }
 
-func (r *fileReader) readFile(name string, limit int64) ([]byte, error) {
+func (r *policyFileReader) readFile(name string, limit int64) ([]byte, error) {
 	f, err := r.open(name)
 	if err != nil {
 		return nil, err
@@ -148,28 +148,28 @@ func (r *fileReader) readFile(name string, limit int64) ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-func (r *fileReader) open(name string) (fs.File, error) {
+func (r *policyFileReader) open(name string) (fs.File, error) {
 	if r.fsys != nil {
 		return r.fsys.Open(name)
 	}
 	return os.Open(name)
 }
 
-func (r *fileReader) stat(name string) (fs.FileInfo, error) {
+func (r *policyFileReader) stat(name string) (fs.FileInfo, error) {
 	if r.fsys != nil {
 		return fs.Stat(r.fsys, name)
 	}
 	return os.Stat(name)
 }
 
-func (r *fileReader) readDir(name string) ([]fs.DirEntry, error) {
+func (r *policyFileReader) readDir(name string) ([]fs.DirEntry, error) {
 	if r.fsys != nil {
 		return fs.ReadDir(r.fsys, name)
 	}
 	return os.ReadDir(name)
 }
 
-func (r *fileReader) joinPath(dir, name string) string {
+func (r *policyFileReader) joinPath(dir, name string) string {
 	if r.fsys != nil {
 		return path.Join(dir, name)
 	}

@@ -94,7 +94,7 @@ func Parse(text string) (authz.Chain, error) { return Options{}.Parse(text) }
 
 // Parse reads policies from text in YAML or JSON. It ignores o.FS.
 func (o Options) Parse(text string) (authz.Chain, error) {
-	return o.compile([]manifest.Source{{Name: "policies", Data: []byte(text)}})
+	return o.compile([]manifest.SourceFile{{Name: "policies", Data: []byte(text)}})
 }
 
 func (o *Options) logger() *slog.Logger {

@@ -31,7 +31,7 @@ type Audit struct {
 // returns an error that names any logger that is unknown and not optional.
 func AuditOf(rules *rbacv3.RBAC) (*Audit, error) {
 	a, err := translateAudit(rules.GetAuditLoggingOptions())
-	return a, wrapField("audit_logging_options", err)
+	return a, wrapFieldError("audit_logging_options", err)
 }
 
 // Wants reports whether d should be written to the audit log. It returns false
@@ -60,7 +60,7 @@ func translateAudit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 	case rbacv3.RBAC_AuditLoggingOptions_ON_DENY_AND_ALLOW:
 		a.OnDeny, a.OnAllow = true, true
 	default:
-		return nil, wrapField("audit_condition", fmt.Errorf("unknown value %d", options.GetAuditCondition()))
+		return nil, wrapFieldError("audit_condition", fmt.Errorf("unknown value %d", options.GetAuditCondition()))
 	}
 	for i, logger := range options.GetLoggerConfigs() {
 		field := fmt.Sprintf("logger_configs[%d].audit_logger", i)
@@ -68,16 +68,16 @@ func translateAudit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 		var stdout streamv3.StdoutAuditLog
 		switch {
 		case config == nil:
-			return nil, wrapField(field, errors.New("not set"))
+			return nil, wrapFieldError(field, errors.New("not set"))
 		case config.MessageIs(&stdout):
 			if err := unpackExtension(config, &stdout); err != nil {
-				return nil, wrapField(field, err)
+				return nil, wrapFieldError(field, err)
 			}
 			a.Stdout = true
 		case logger.GetIsOptional():
 			a.Unknown = append(a.Unknown, config.GetTypeUrl())
 		default:
-			return nil, wrapField(field, unknownExtensionError(config))
+			return nil, wrapFieldError(field, unknownExtensionError(config))
 		}
 	}
 	return a, nil

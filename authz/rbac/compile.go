@@ -68,20 +68,20 @@ func validateMessage(m interface {
 
 // A translation is a set of RBAC rules or a matcher tree that has been
 // converted to the types of package authz but not compiled yet.
-type translation struct {
+type translatedRules struct {
 	action   authz.Action
 	policies []authz.Policy
 	audit    *Audit
 
 	// isTree is true for a matcher tree, which uses rules and hasLogAction
 	// instead of action, policies and audit.
-	isTree       bool
-	rules        []authz.Rule
-	hasLogAction bool // at least one rule has action LOG
+	isMatcherTree bool
+	rules         []authz.Rule
+	hasLogAction  bool // at least one rule has action LOG
 }
 
-func (t *translation) compile() (*authz.PolicySet, error) {
-	if t.isTree {
+func (t *translatedRules) compile() (*authz.PolicySet, error) {
+	if t.isMatcherTree {
 		return authz.CompileOrdered(t.rules)
 	}
 	return authz.Compile(t.action, t.policies)
@@ -90,7 +90,7 @@ func (t *translation) compile() (*authz.PolicySet, error) {
 // policyNames returns the sorted, distinct policy names that a decision can
 // report. It omits the unnamed denials that a matcher tree produces when an
 // input is unavailable.
-func (t *translation) policyNames() []string {
+func (t *translatedRules) policyNames() []string {
 	var names []string
 	for i := range t.policies {
 		names = append(names, t.policies[i].Name)
@@ -104,14 +104,14 @@ func (t *translation) policyNames() []string {
 	return slices.Compact(names)
 }
 
-func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translation, error) {
+func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translatedRules, error) {
 	action, err := translateAction(rules.GetAction())
 	if err != nil {
-		return nil, wrapField("action", err)
+		return nil, wrapFieldError("action", err)
 	}
-	t := &translation{action: action}
+	t := &translatedRules{action: action}
 	if t.audit, err = translateAudit(rules.GetAuditLoggingOptions()); err != nil {
-		return nil, wrapField("audit_logging_options", err)
+		return nil, wrapFieldError("audit_logging_options", err)
 	}
 	// Sort the names, so that the same error is reported each time if there are
 	// several.
@@ -137,16 +137,16 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translation, error) {
 // runInParallel calls do on subranges that together cover [0, n). If n is
 // large, it uses one goroutine per CPU. It returns the error of the lowest
 // subrange that failed.
-func runInParallel(n int, do func(from, to int) error) error {
+func runInParallel(n int, process func(from, to int) error) error {
 	const minParallel = 1_000
 	if n < minParallel {
-		return do(0, n)
+		return process(0, n)
 	}
 	parts := runtime.GOMAXPROCS(0)
 	errs := make([]error, parts)
 	var wg sync.WaitGroup
 	for i := range parts {
-		wg.Go(func() { errs[i] = do(i*n/parts, (i+1)*n/parts) })
+		wg.Go(func() { errs[i] = process(i*n/parts, (i+1)*n/parts) })
 	}
 	wg.Wait()
 	for _, err := range errs {
@@ -178,24 +178,24 @@ func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 	case p.GetCelConfig() != nil:
 		return authz.Policy{}, unsupportedFieldError("cel_config", "CEL")
 	}
-	permissions, err := translateList("permissions", p.GetPermissions(), l, translatePermission)
+	permissions, err := translateClauseList("permissions", p.GetPermissions(), l, translatePermission)
 	if err != nil {
 		return authz.Policy{}, err
 	}
-	principals, err := translateList("principals", p.GetPrincipals(), l, translatePrincipal)
+	principals, err := translateClauseList("principals", p.GetPrincipals(), l, translatePrincipal)
 	return authz.Policy{Permissions: permissions, Principals: principals}, err
 }
 
 // translateList translates each element of list with compile. An error includes
 // field and the index of the failing element.
-func translateList[M any](
+func translateClauseList[M any](
 	field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error),
 ) ([]authz.Clause, error) {
 	clauses := make([]authz.Clause, 0, len(list))
 	for i, m := range list {
 		c, err := compile(m, l)
 		if err != nil {
-			return nil, wrapField(fmt.Sprintf("%s[%d]", field, i), err)
+			return nil, wrapFieldError(fmt.Sprintf("%s[%d]", field, i), err)
 		}
 		clauses = append(clauses, c)
 	}
@@ -214,7 +214,7 @@ func (e *fieldError) Unwrap() error { return e.err }
 
 // wrapField prepends field to the field path of err. It returns nil if err is
 // nil.
-func wrapField(field string, err error) error {
+func wrapFieldError(field string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -229,5 +229,5 @@ func wrapField(field string, err error) error {
 var errNotSupported = errors.New("not supported")
 
 func unsupportedFieldError(field, hint string) error {
-	return wrapField(field, fmt.Errorf("%w (%s)", errNotSupported, hint))
+	return wrapFieldError(field, fmt.Errorf("%w (%s)", errNotSupported, hint))
 }

@@ -46,7 +46,7 @@ func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 		// A matching SAN implies a certificate, so
 		// any_validated_client_certificate adds nothing.
 		c, err := translateSANMatcher(san)
-		return c, wrapField("san_matcher", err)
+		return c, wrapFieldError("san_matcher", err)
 	case m.GetAnyValidatedClientCertificate():
 		return &authz.Certificate{Names: authz.AnyName}, nil
 	}
@@ -58,7 +58,7 @@ func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 func translateSANMatcher(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
 	pattern, err := translateStringMatcher(m.GetMatcher())
 	if err != nil {
-		return nil, wrapField("matcher", err)
+		return nil, wrapFieldError("matcher", err)
 	}
 	switch m.GetSanType() {
 	case tlsv3.SubjectAltNameMatcher_URI:

@@ -38,7 +38,7 @@ var extensionMessages = []proto.Message{
 
 // inertFields lists the fields that have no effect, each with the reason why
 // ignoring it cannot allow a request.
-var inertFields = map[string]string{
+var noEffectFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
 	"xds.core.v3.TypedExtensionConfig.name":                                       "a label; the type says which extension it is",
 	"envoy.type.matcher.v3.RegexMatcher.google_re2":                               "RE2 is the only engine",
@@ -52,7 +52,7 @@ var inertFields = map[string]string{
 
 // sometimesInertFields lists the fields that have no effect in some fixtures
 // but do in others.
-var sometimesInertFields = map[string]string{
+var sometimesNoEffectFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
@@ -75,7 +75,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			is, err := translationOf(v.message)
 			switch {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
-				if inertFields[v.clearedField] == "" && sometimesInertFields[v.clearedField] == "" {
+				if noEffectFields[v.clearedField] == "" && sometimesNoEffectFields[v.clearedField] == "" {
 					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.clearedField, m)
 				}
 			case wasErr == nil:
@@ -100,7 +100,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			field := d.Fields().Get(i)
 			name := string(field.FullName())
 			fields++
-			if !translated[name] && !rejected[name] && inertFields[name] == "" {
+			if !translated[name] && !rejected[name] && noEffectFields[name] == "" {
 				t.Errorf("%s: no fixture shows that it is translated, or refused by name", name)
 			}
 			of := field
@@ -141,9 +141,9 @@ func fixtureMessages(t *testing.T) []proto.Message {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, b := range splitBlocks(string(text)) {
+		for _, b := range splitFixtureBlocks(string(text)) {
 			if b.isConfig() {
-				all = append(all, parseBlock(t, b))
+				all = append(all, parseConfigBlock(t, b))
 			}
 		}
 	}
@@ -168,11 +168,11 @@ func translationOf(m proto.Message) (any, error) {
 	case *networkv3.RBAC:
 		s, l = networkRuleSources(m), networkLayer
 	}
-	enforced, err := f.translateSource("", s.rules, s.matcher, l)
+	enforced, err := f.translateRulesOrTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return nil, err
 	}
-	shadow, err := f.translateSource("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translateRulesOrTree("shadow_", s.shadowRules, s.shadowMatcher, l)
 	// The note about rules being replaced by a tree must not count as a
 	// difference.
 	f.Notes = nil

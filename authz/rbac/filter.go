@@ -114,7 +114,7 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	}
 	f := &Filter{PerRuleStats: config.GetTrackPerRuleStats()}
 	f.setStatPrefixes(config.GetRulesStatPrefix(), config.GetShadowRulesStatPrefix())
-	if err := f.compileSets(httpRuleSources(config), httpLayer); err != nil {
+	if err := f.compilePolicySets(httpRuleSources(config), httpLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -131,7 +131,7 @@ func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, e
 	}
 	f, err := FromHTTP(override.GetRbac())
 	if err != nil {
-		return nil, wrapField("rbac", err)
+		return nil, wrapFieldError("rbac", err)
 	}
 	rules, shadow := f.RulesStatPrefix, f.ShadowRulesStatPrefix
 	if rules == "" {
@@ -167,11 +167,11 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	}
 	delay := config.GetDelayDeny()
 	if delay != nil && (delay.CheckValid() != nil || delay.AsDuration() < 0) {
-		return nil, wrapField("delay_deny", fmt.Errorf("invalid duration %v: must not be negative", delay))
+		return nil, wrapFieldError("delay_deny", fmt.Errorf("invalid duration %v: must not be negative", delay))
 	}
 	f := &Filter{StatPrefix: config.GetStatPrefix(), DelayDeny: delay.AsDuration()}
 	f.setStatPrefixes("", config.GetShadowRulesStatPrefix())
-	if err := f.compileSets(networkRuleSources(config), networkLayer); err != nil {
+	if err := f.compilePolicySets(networkRuleSources(config), networkLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -194,12 +194,12 @@ func networkRuleSources(c *networkv3.RBAC) ruleSources {
 
 // compileSets compiles s and stores the enforced and shadow policy sets, with
 // their related settings, in f.
-func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
-	enforced, err := f.translateSource("", s.rules, s.matcher, l)
+func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
+	enforced, err := f.translateRulesOrTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
 	}
-	shadow, err := f.translateSource("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translateRulesOrTree("shadow_", s.shadowRules, s.shadowMatcher, l)
 	if err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
 			return err
 		}
 		f.EnforcedAudit, f.EnforcedPolicies = enforced.audit, enforced.policyNames()
-		f.logHintAlways, f.logHintOnMatch = !enforced.isTree && enforced.action == authz.Log, enforced.hasLogAction
+		f.logHintAlways, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log, enforced.hasLogAction
 	}
 	if shadow != nil {
 		if f.Shadow, err = shadow.compile(); err != nil {
@@ -222,22 +222,22 @@ func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
 // translateSource translates either rules or tree, and returns nil if both are
 // nil. As in Envoy, a matcher tree takes precedence over rules. The prefix is
 // prepended to the field names in errors and notes.
-func (f *Filter) translateSource(
+func (f *Filter) translateRulesOrTree(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
-) (*translation, error) {
+) (*translatedRules, error) {
 	if tree != nil {
 		if rules != nil {
 			f.Notes = append(f.Notes, prefix+"rules: ignored because "+prefix+"matcher is set")
 		}
 		t, err := translateTree(tree, l)
-		return t, wrapField(prefix+"matcher", err)
+		return t, wrapFieldError(prefix+"matcher", err)
 	}
 	if rules == nil {
 		return nil, nil
 	}
 	t, err := translateRules(rules, l)
 	if err != nil {
-		return nil, wrapField(prefix+"rules", err)
+		return nil, wrapFieldError(prefix+"rules", err)
 	}
 	f.addAuditNotes(prefix+"rules.audit_logging_options", t.audit)
 	return t, nil

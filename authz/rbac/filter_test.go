@@ -269,7 +269,7 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
 	nameless := allowIfYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errorIfNoFilter(compileBlock(t, fixtureBlock{"http filter:\n",
+		if err := errorIfNoFilter(compileConfigBlock(t, fixtureBlock{"http filter:\n",
 			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}

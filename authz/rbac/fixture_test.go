@@ -41,12 +41,12 @@ func runFixture(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	var f *Filter
-	for _, b := range splitBlocks(text) {
+	for _, b := range splitFixtureBlocks(text) {
 		out.WriteString(b.heading + indentLines(b.body, "  "))
 		switch {
 		case b.isConfig():
 			var err error
-			if f, err = compileBlock(t, b); err != nil {
+			if f, err = compileConfigBlock(t, b); err != nil {
 				fmt.Fprintf(&out, "=> error: %v\n", normalizeSpaces(err.Error()))
 				continue
 			}
@@ -70,7 +70,7 @@ func (b fixtureBlock) isConfig() bool {
 }
 
 // splitBlocks splits a fixture into blocks, omitting the "=>" blocks.
-func splitBlocks(text string) []fixtureBlock {
+func splitFixtureBlocks(text string) []fixtureBlock {
 	var all []fixtureBlock
 	lines := strings.SplitAfter(text, "\n")
 	for i := 0; i < len(lines); {
@@ -92,7 +92,7 @@ func splitBlocks(text string) []fixtureBlock {
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
 // parseBlock returns the protobuf message in the configuration block b.
-func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
+func parseConfigBlock(t testing.TB, b fixtureBlock) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
 		`"@type": type.googleapis.com/$1.`)))
@@ -117,9 +117,9 @@ func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
 	return m
 }
 
-func compileBlock(t testing.TB, b fixtureBlock) (*Filter, error) {
+func compileConfigBlock(t testing.TB, b fixtureBlock) (*Filter, error) {
 	t.Helper()
-	return compileMessage(parseBlock(t, b))
+	return compileMessage(parseConfigBlock(t, b))
 }
 
 func compileMessage(m proto.Message) (*Filter, error) {

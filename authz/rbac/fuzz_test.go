@@ -28,11 +28,11 @@ func FuzzCompile(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		for _, b := range splitBlocks(string(text)) {
+		for _, b := range splitFixtureBlocks(string(text)) {
 			if !b.isConfig() {
 				continue
 			}
-			m := parseBlock(f, b)
+			m := parseConfigBlock(f, b)
 			wire, err := proto.Marshal(m)
 			if err != nil {
 				f.Fatal(err)

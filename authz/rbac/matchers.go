@@ -29,12 +29,12 @@ func translateStringMatcher(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 	case *matcherv3.StringMatcher_SafeRegex:
 		if m.GetIgnoreCase() {
 			return pattern,
-				wrapField("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
+				wrapFieldError("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
 					"(?i) in the expression instead"))
 		}
 		var err error
 		if pattern, err = translateRegex(match.SafeRegex); err != nil {
-			return pattern, wrapField("safe_regex", err)
+			return pattern, wrapFieldError("safe_regex", err)
 		}
 	case *matcherv3.StringMatcher_Custom:
 		return pattern, unsupportedFieldError("custom", "extension "+match.Custom.GetTypedConfig().GetTypeUrl())
@@ -106,13 +106,13 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 	case *routev3.HeaderMatcher_SafeRegexMatch:
 		pattern, err := translateRegex(match.SafeRegexMatch)
 		if err != nil {
-			return nil, wrapField("safe_regex_match", err)
+			return nil, wrapFieldError("safe_regex_match", err)
 		}
 		h.Pattern = pattern
 	case *routev3.HeaderMatcher_StringMatch:
 		pattern, err := translateStringMatcher(match.StringMatch)
 		if err != nil {
-			return nil, wrapField("string_match", err)
+			return nil, wrapFieldError("string_match", err)
 		}
 		h.Pattern = pattern
 	default:
@@ -123,7 +123,7 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 
 func translatePathMatcher(m *matcherv3.PathMatcher) (authz.Clause, error) {
 	pattern, err := translateStringMatcher(m.GetPath())
-	return &authz.Path{Pattern: pattern}, wrapField("path", err)
+	return &authz.Path{Pattern: pattern}, wrapFieldError("path", err)
 }
 
 func translateIPRange(of authz.Address, r *corev3.CidrRange) (authz.Clause, error) {
@@ -154,10 +154,10 @@ func translateSourcedMetadata(m *rbacv3.SourcedMetadata) (authz.Clause, error) {
 	case rbacv3.MetadataSource_ROUTE:
 		from = authz.RouteMetadata
 	default:
-		return nil, wrapField("metadata_source", fmt.Errorf("unknown value %d", m.GetMetadataSource()))
+		return nil, wrapFieldError("metadata_source", fmt.Errorf("unknown value %d", m.GetMetadataSource()))
 	}
 	c, err := translateMetadataMatcher(m.GetMetadataMatcher(), from)
-	return c, wrapField("metadata_matcher", err)
+	return c, wrapFieldError("metadata_matcher", err)
 }
 
 func translateMetadataMatcher(m *matcherv3.MetadataMatcher, from authz.MetadataSource) (authz.Clause, error) {
@@ -165,13 +165,13 @@ func translateMetadataMatcher(m *matcherv3.MetadataMatcher, from authz.MetadataS
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*matcherv3.MetadataMatcher_PathSegment_Key)
 		if !ok {
-			return nil, wrapField(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
+			return nil, wrapFieldError(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
 		}
 		c.Path = append(c.Path, key.Key)
 	}
 	var err error
 	c.Value, err = translateValueMatcher(m.GetValue())
-	return c, wrapField("value", err)
+	return c, wrapFieldError("value", err)
 }
 
 func translateValueMatcher(m *matcherv3.ValueMatcher) (authz.ValueTest, error) {
@@ -184,7 +184,7 @@ func translateValueMatcher(m *matcherv3.ValueMatcher) (authz.ValueTest, error) {
 		return authz.ValuePresent(match.PresentMatch), nil
 	case *matcherv3.ValueMatcher_StringMatch:
 		pattern, err := translateStringMatcher(match.StringMatch)
-		return &authz.ValueString{Pattern: pattern}, wrapField("string_match", err)
+		return &authz.ValueString{Pattern: pattern}, wrapFieldError("string_match", err)
 	case *matcherv3.ValueMatcher_DoubleMatch:
 		switch number := match.DoubleMatch.GetMatchPattern().(type) {
 		case *matcherv3.DoubleMatcher_Exact:
@@ -192,16 +192,16 @@ func translateValueMatcher(m *matcherv3.ValueMatcher) (authz.ValueTest, error) {
 		case *matcherv3.DoubleMatcher_Range:
 			return &authz.ValueNumber{From: number.Range.GetStart(), To: number.Range.GetEnd()}, nil
 		}
-		return nil, wrapField("double_match", errors.New("match_pattern: missing or unsupported type"))
+		return nil, wrapFieldError("double_match", errors.New("match_pattern: missing or unsupported type"))
 	case *matcherv3.ValueMatcher_ListMatch:
 		element, err := translateValueMatcher(match.ListMatch.GetOneOf())
-		return &authz.ValueListHas{Element: element}, wrapField("list_match.one_of", err)
+		return &authz.ValueListHas{Element: element}, wrapFieldError("list_match.one_of", err)
 	case *matcherv3.ValueMatcher_OrMatch:
 		var tests authz.ValueAnyOf
 		for i, one := range match.OrMatch.GetValueMatchers() {
 			test, err := translateValueMatcher(one)
 			if err != nil {
-				return nil, wrapField(fmt.Sprintf("or_match.value_matchers[%d]", i), err)
+				return nil, wrapFieldError(fmt.Sprintf("or_match.value_matchers[%d]", i), err)
 			}
 			tests = append(tests, test)
 		}

@@ -15,41 +15,41 @@ import (
 func translatePermission(p *rbacv3.Permission, l filterLayer) (authz.Clause, error) {
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
-		parts, err := translateList("and_rules.rules", rule.AndRules.GetRules(), l, translatePermission)
+		parts, err := translateClauseList("and_rules.rules", rule.AndRules.GetRules(), l, translatePermission)
 		return authz.And(parts), err
 	case *rbacv3.Permission_OrRules:
-		parts, err := translateList("or_rules.rules", rule.OrRules.GetRules(), l, translatePermission)
+		parts, err := translateClauseList("or_rules.rules", rule.OrRules.GetRules(), l, translatePermission)
 		return authz.Or(parts), err
 	case *rbacv3.Permission_NotRule:
 		inner, err := translatePermission(rule.NotRule, l)
-		return &authz.Not{Clause: inner}, wrapField("not_rule", err)
+		return &authz.Not{Clause: inner}, wrapFieldError("not_rule", err)
 	case *rbacv3.Permission_Any:
-		return translateAny(rule.Any)
+		return translateMatchAny(rule.Any)
 	case *rbacv3.Permission_Header:
-		return translateHTTPOnly("header", l, rule.Header, translateHeaderMatcher)
+		return translateHTTPOnlyMatcher("header", l, rule.Header, translateHeaderMatcher)
 	case *rbacv3.Permission_UrlPath:
 		c, err := translatePathMatcher(rule.UrlPath)
-		return c, wrapField("url_path", err)
+		return c, wrapFieldError("url_path", err)
 	case *rbacv3.Permission_UriTemplate:
 		c, err := translateURITemplate(rule.UriTemplate)
-		return c, wrapField("uri_template", err)
+		return c, wrapFieldError("uri_template", err)
 	case *rbacv3.Permission_DestinationIp:
 		c, err := translateIPRange(authz.DestinationIP, rule.DestinationIp)
-		return c, wrapField("destination_ip", err)
+		return c, wrapFieldError("destination_ip", err)
 	case *rbacv3.Permission_DestinationPort:
 		return &authz.DestinationPort{From: rule.DestinationPort, To: rule.DestinationPort + 1}, nil
 	case *rbacv3.Permission_DestinationPortRange:
 		c, err := translatePortRange(rule.DestinationPortRange)
-		return c, wrapField("destination_port_range", err)
+		return c, wrapFieldError("destination_port_range", err)
 	case *rbacv3.Permission_RequestedServerName:
 		pattern, err := translateStringMatcher(rule.RequestedServerName)
-		return &authz.ServerName{Pattern: pattern}, wrapField("requested_server_name", err)
+		return &authz.ServerName{Pattern: pattern}, wrapFieldError("requested_server_name", err)
 	case *rbacv3.Permission_Metadata:
 		c, err := translateMetadataMatcher(rule.Metadata, authz.DynamicMetadata)
-		return c, wrapField("metadata", err)
+		return c, wrapFieldError("metadata", err)
 	case *rbacv3.Permission_SourcedMetadata:
 		c, err := translateSourcedMetadata(rule.SourcedMetadata)
-		return c, wrapField("sourced_metadata", err)
+		return c, wrapFieldError("sourced_metadata", err)
 	case *rbacv3.Permission_Matcher:
 		// The only such extension is upstream_ip_port, which needs the upstream
 		// endpoint before one has been chosen.
@@ -58,23 +58,23 @@ func translatePermission(p *rbacv3.Permission, l filterLayer) (authz.Clause, err
 	return nil, errors.New("rule: missing or unsupported type")
 }
 
-func translateAny(set bool) (authz.Clause, error) {
+func translateMatchAny(set bool) (authz.Clause, error) {
 	if !set {
-		return nil, wrapField("any", errors.New("must be true"))
+		return nil, wrapFieldError("any", errors.New("must be true"))
 	}
 	return authz.Always{}, nil
 }
 
 // translateHTTPOnly translates m, a matcher on HTTP headers, with compile. Like
 // Envoy, it rejects the matcher in a network filter.
-func translateHTTPOnly[M any](
+func translateHTTPOnlyMatcher[M any](
 	field string, l filterLayer, m M, compile func(M) (authz.Clause, error),
 ) (authz.Clause, error) {
 	if l == networkLayer {
 		return nil, unsupportedFieldError(field, "headers are not available in a network filter")
 	}
 	c, err := compile(m)
-	return c, wrapField(field, err)
+	return c, wrapFieldError(field, err)
 }
 
 // translatePortRange translates a half-open port range and enforces the same

@@ -12,10 +12,10 @@ import (
 func translatePrincipal(p *rbacv3.Principal, l filterLayer) (authz.Clause, error) {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
-		parts, err := translateList("and_ids.ids", id.AndIds.GetIds(), l, translatePrincipal)
+		parts, err := translateClauseList("and_ids.ids", id.AndIds.GetIds(), l, translatePrincipal)
 		return authz.And(parts), err
 	case *rbacv3.Principal_OrIds:
-		parts, err := translateList("or_ids.ids", id.OrIds.GetIds(), l, translatePrincipal)
+		parts, err := translateClauseList("or_ids.ids", id.OrIds.GetIds(), l, translatePrincipal)
 		return authz.Or(parts), err
 	case *rbacv3.Principal_NotId:
 		inner, err := translatePrincipal(id.NotId, l)
@@ -24,38 +24,38 @@ func translatePrincipal(p *rbacv3.Principal, l filterLayer) (authz.Clause, error
 			// these ranges".
 			return outside.Clause, nil
 		}
-		return &authz.Not{Clause: inner}, wrapField("not_id", err)
+		return &authz.Not{Clause: inner}, wrapFieldError("not_id", err)
 	case *rbacv3.Principal_Any:
-		return translateAny(id.Any)
+		return translateMatchAny(id.Any)
 	case *rbacv3.Principal_Authenticated_:
 		c, err := translateAuthenticated(id.Authenticated)
-		return c, wrapField("authenticated", err)
+		return c, wrapFieldError("authenticated", err)
 	case *rbacv3.Principal_SourceIp:
 		c, err := translateIPRange(authz.SourceIP, id.SourceIp)
-		return c, wrapField("source_ip", err)
+		return c, wrapFieldError("source_ip", err)
 	case *rbacv3.Principal_DirectRemoteIp:
 		c, err := translateIPRange(authz.DirectRemoteIP, id.DirectRemoteIp)
-		return c, wrapField("direct_remote_ip", err)
+		return c, wrapFieldError("direct_remote_ip", err)
 	case *rbacv3.Principal_RemoteIp:
 		c, err := translateIPRange(authz.RemoteIP, id.RemoteIp)
-		return c, wrapField("remote_ip", err)
+		return c, wrapFieldError("remote_ip", err)
 	case *rbacv3.Principal_Header:
-		return translateHTTPOnly("header", l, id.Header, translateHeaderMatcher)
+		return translateHTTPOnlyMatcher("header", l, id.Header, translateHeaderMatcher)
 	case *rbacv3.Principal_UrlPath:
 		c, err := translatePathMatcher(id.UrlPath)
-		return c, wrapField("url_path", err)
+		return c, wrapFieldError("url_path", err)
 	case *rbacv3.Principal_Metadata:
 		c, err := translateMetadataMatcher(id.Metadata, authz.DynamicMetadata)
-		return c, wrapField("metadata", err)
+		return c, wrapFieldError("metadata", err)
 	case *rbacv3.Principal_SourcedMetadata:
 		c, err := translateSourcedMetadata(id.SourcedMetadata)
-		return c, wrapField("sourced_metadata", err)
+		return c, wrapFieldError("sourced_metadata", err)
 	case *rbacv3.Principal_FilterState:
 		c, err := translateFilterState(id.FilterState)
-		return c, wrapField("filter_state", err)
+		return c, wrapFieldError("filter_state", err)
 	case *rbacv3.Principal_Custom:
 		c, err := translateCustomPrincipal(id.Custom.GetTypedConfig())
-		return c, wrapField("custom", err)
+		return c, wrapFieldError("custom", err)
 	}
 	return nil, errors.New("identifier: missing or unsupported type")
 }
@@ -65,20 +65,20 @@ func translateAuthenticated(a *rbacv3.Principal_Authenticated) (authz.Clause, er
 		return &authz.Authenticated{}, nil
 	}
 	pattern, err := translateStringMatcher(a.GetPrincipalName())
-	return &authz.Authenticated{Pattern: &pattern}, wrapField("principal_name", err)
+	return &authz.Authenticated{Pattern: &pattern}, wrapFieldError("principal_name", err)
 }
 
 func translateFilterState(m *matcherv3.FilterStateMatcher) (authz.Clause, error) {
 	switch match := m.GetMatcher().(type) {
 	case *matcherv3.FilterStateMatcher_StringMatch:
 		pattern, err := translateStringMatcher(match.StringMatch)
-		return &authz.FilterStateIs{Key: m.GetKey(), Pattern: pattern}, wrapField("string_match", err)
+		return &authz.FilterStateIs{Key: m.GetKey(), Pattern: pattern}, wrapFieldError("string_match", err)
 	case *matcherv3.FilterStateMatcher_AddressMatch:
 		c := &authz.FilterStateIP{Key: m.GetKey(), Invert: match.AddressMatch.GetInvertMatch()}
 		for _, r := range match.AddressMatch.GetRanges() {
 			prefix, err := parseCIDR(r.GetAddressPrefix(), r.GetPrefixLen())
 			if err != nil {
-				return nil, wrapField("address_match.ranges", err)
+				return nil, wrapFieldError("address_match.ranges", err)
 			}
 			c.Ranges = append(c.Ranges, prefix)
 		}

@@ -33,7 +33,7 @@ func findUnknownField(m protoreflect.Message) error {
 			}
 			v.Map().Range(func(key protoreflect.MapKey, v protoreflect.Value) bool {
 				if err = findUnknownField(v.Message()); err != nil {
-					err = wrapField(fmt.Sprintf("%s[%q]", field.Name(), key.String()), err)
+					err = wrapFieldError(fmt.Sprintf("%s[%q]", field.Name(), key.String()), err)
 				}
 				return err == nil
 			})
@@ -43,11 +43,11 @@ func findUnknownField(m protoreflect.Message) error {
 				// Format the field name only on error, because a large set has
 				// many elements.
 				if err = findUnknownField(v.List().Get(i).Message()); err != nil {
-					err = wrapField(fmt.Sprintf("%s[%d]", field.Name(), i), err)
+					err = wrapFieldError(fmt.Sprintf("%s[%d]", field.Name(), i), err)
 				}
 			}
 		default:
-			err = wrapField(string(field.Name()), findUnknownField(v.Message()))
+			err = wrapFieldError(string(field.Name()), findUnknownField(v.Message()))
 		}
 		return err == nil
 	})

@@ -24,7 +24,7 @@ func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
 		return false
 	}
 	for _, p := range rules.GetPolicies() {
-		if !isKnownPolicy(p) {
+		if !policyHasOnlyKnownFields(p) {
 			return false
 		}
 	}
@@ -44,7 +44,7 @@ func fastValidate(rules *rbacv3.RBAC) bool {
 	policies := slices.Collect(maps.Values(rules.GetPolicies()))
 	return runInParallel(len(policies), func(from, to int) error {
 		for _, p := range policies[from:to] {
-			if !isKnownPolicy(p) {
+			if !policyHasOnlyKnownFields(p) {
 				return errFastCheckInconclusive
 			}
 			if err := p.Validate(); err != nil {
@@ -57,10 +57,10 @@ func fastValidate(rules *rbacv3.RBAC) bool {
 
 var errFastCheckInconclusive = errors.New("not surely valid")
 
-func isKnownPolicy(p *rbacv3.Policy) bool {
+func policyHasOnlyKnownFields(p *rbacv3.Policy) bool {
 	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
 		p.GetCelConfig() == nil &&
-		allSatisfy(p.GetPermissions(), isKnownPermission) && allSatisfy(p.GetPrincipals(), isKnownPrincipal)
+		allSatisfy(p.GetPermissions(), permissionHasOnlyKnownFields) && allSatisfy(p.GetPrincipals(), principalHasOnlyKnownFields)
 }
 
 // hasNoUnknownFields reports whether m itself has no unknown fields. It does
@@ -76,59 +76,59 @@ func allSatisfy[M any](list []M, known func(M) bool) bool {
 	return true
 }
 
-func isKnownPermission(p *rbacv3.Permission) bool {
+func permissionHasOnlyKnownFields(p *rbacv3.Permission) bool {
 	if p == nil || !hasNoUnknownFields(p) {
 		return false
 	}
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		return rule.AndRules != nil && hasNoUnknownFields(rule.AndRules) &&
-			allSatisfy(rule.AndRules.GetRules(), isKnownPermission)
+			allSatisfy(rule.AndRules.GetRules(), permissionHasOnlyKnownFields)
 	case *rbacv3.Permission_OrRules:
 		return rule.OrRules != nil && hasNoUnknownFields(rule.OrRules) &&
-			allSatisfy(rule.OrRules.GetRules(), isKnownPermission)
+			allSatisfy(rule.OrRules.GetRules(), permissionHasOnlyKnownFields)
 	case *rbacv3.Permission_NotRule:
-		return isKnownPermission(rule.NotRule)
+		return permissionHasOnlyKnownFields(rule.NotRule)
 	case *rbacv3.Permission_Any, *rbacv3.Permission_DestinationPort:
 		return true
 	case *rbacv3.Permission_Header:
-		return isKnownHeaderMatcher(rule.Header)
+		return headerMatcherFieldsKnown(rule.Header)
 	case *rbacv3.Permission_UrlPath:
-		return isKnownPathMatcher(rule.UrlPath)
+		return pathMatcherFieldsKnown(rule.UrlPath)
 	}
 	return false
 }
 
-func isKnownPrincipal(p *rbacv3.Principal) bool {
+func principalHasOnlyKnownFields(p *rbacv3.Principal) bool {
 	if p == nil || !hasNoUnknownFields(p) {
 		return false
 	}
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
-		return id.AndIds != nil && hasNoUnknownFields(id.AndIds) && allSatisfy(id.AndIds.GetIds(), isKnownPrincipal)
+		return id.AndIds != nil && hasNoUnknownFields(id.AndIds) && allSatisfy(id.AndIds.GetIds(), principalHasOnlyKnownFields)
 	case *rbacv3.Principal_OrIds:
-		return id.OrIds != nil && hasNoUnknownFields(id.OrIds) && allSatisfy(id.OrIds.GetIds(), isKnownPrincipal)
+		return id.OrIds != nil && hasNoUnknownFields(id.OrIds) && allSatisfy(id.OrIds.GetIds(), principalHasOnlyKnownFields)
 	case *rbacv3.Principal_NotId:
-		return isKnownPrincipal(id.NotId)
+		return principalHasOnlyKnownFields(id.NotId)
 	case *rbacv3.Principal_Any:
 		return true
 	case *rbacv3.Principal_Header:
-		return isKnownHeaderMatcher(id.Header)
+		return headerMatcherFieldsKnown(id.Header)
 	case *rbacv3.Principal_UrlPath:
-		return isKnownPathMatcher(id.UrlPath)
+		return pathMatcherFieldsKnown(id.UrlPath)
 	case *rbacv3.Principal_FilterState:
 		m := id.FilterState
 		text, ok := m.GetMatcher().(*matcherv3.FilterStateMatcher_StringMatch)
-		return ok && hasNoUnknownFields(m) && isKnownStringMatcher(text.StringMatch)
+		return ok && hasNoUnknownFields(m) && stringMatcherFieldsKnown(text.StringMatch)
 	}
 	return false
 }
 
-func isKnownPathMatcher(m *matcherv3.PathMatcher) bool {
-	return m != nil && hasNoUnknownFields(m) && isKnownStringMatcher(m.GetPath())
+func pathMatcherFieldsKnown(m *matcherv3.PathMatcher) bool {
+	return m != nil && hasNoUnknownFields(m) && stringMatcherFieldsKnown(m.GetPath())
 }
 
-func isKnownHeaderMatcher(m *routev3.HeaderMatcher) bool {
+func headerMatcherFieldsKnown(m *routev3.HeaderMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}
@@ -136,12 +136,12 @@ func isKnownHeaderMatcher(m *routev3.HeaderMatcher) bool {
 	case nil, *routev3.HeaderMatcher_PresentMatch:
 		return true
 	case *routev3.HeaderMatcher_StringMatch:
-		return isKnownStringMatcher(match.StringMatch)
+		return stringMatcherFieldsKnown(match.StringMatch)
 	}
 	return false
 }
 
-func isKnownStringMatcher(m *matcherv3.StringMatcher) bool {
+func stringMatcherFieldsKnown(m *matcherv3.StringMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}

@@ -38,18 +38,18 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		{"network filter:\n", `rules: {}`},
 		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
           typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
-		treeBlock(matcherTreeYAML(headerInput, ipMatcherYAML(allowAction))),
-		treeBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`,
+		matcherTreeFixtureBlock(matcherTreeYAML(headerInput, ipMatcherYAML(allowAction))),
+		matcherTreeFixtureBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`,
 			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
 			domain_matchers: [{domains: [a], on_match: `+allowAction+`}]}}`)),
-		treeBlock(allowIfYAML(networkInputPrefix+`SourceIPInput`,
+		matcherTreeFixtureBlock(allowIfYAML(networkInputPrefix+`SourceIPInput`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
-		treeBlock(allowIfYAML(networkInputPrefix+`DynamicMetadataInput, filter: f, path: [{key: k}]`,
+		matcherTreeFixtureBlock(allowIfYAML(networkInputPrefix+`DynamicMetadataInput, filter: f, path: [{key: k}]`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),
 	} {
-		config := parseBlock(t, b)
+		config := parseConfigBlock(t, b)
 		if _, err := compileMessage(config); err != nil {
 			t.Fatalf("%s: %v", b.body, err)
 		}

@@ -21,8 +21,8 @@ import (
 
 // These are the media types that Helm uses for a chart in an OCI registry.
 const (
-	chartConfigType = "application/vnd.cncf.helm.config.v1+json"
-	chartLayerType  = "application/vnd.cncf.helm.chart.content.v1.tar+gzip"
+	chartConfigMediaType = "application/vnd.cncf.helm.config.v1+json"
+	chartLayerMediaType  = "application/vnd.cncf.helm.chart.content.v1.tar+gzip"
 )
 
 // versionLinePattern matches the lines of Chart.yaml that a release sets. The
@@ -78,15 +78,15 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
 	image, err := partial.CompressedToImage(chartArtifact{
-		config: config, content: static.NewLayer(packed, chartLayerType),
+		config: config, chartLayer: static.NewLayer(packed, chartLayerMediaType),
 	})
 	if err != nil {
 		return nil, nil, err
 	}
 	top := mutate.IndexAddendum{
-		Add: image, Descriptor: v1.Descriptor{Annotations: nameAnnotations(repository, version)},
+		Add: image, Descriptor: v1.Descriptor{Annotations: imageNameAnnotations(repository, version)},
 	}
-	artifact, err = layoutTarball(top, nil, created)
+	artifact, err = ociLayoutTarball(top, nil, created)
 	return packed, artifact, err
 }
 
@@ -94,21 +94,23 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 // [partial.CompressedImageCore], because package mutate only builds images
 // whose configuration is that of a container.
 type chartArtifact struct {
-	config  []byte
-	content v1.Layer
+	config     []byte
+	chartLayer v1.Layer
 }
 
 func (a chartArtifact) MediaType() (types.MediaType, error) { return types.OCIManifestSchema1, nil }
 func (a chartArtifact) RawConfigFile() ([]byte, error)      { return a.config, nil }
 
-func (a chartArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) { return a.content, nil }
+func (a chartArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) {
+	return a.chartLayer, nil
+}
 
 func (a chartArtifact) RawManifest() ([]byte, error) {
-	config, err := partial.Descriptor(static.NewLayer(a.config, chartConfigType))
+	config, err := partial.Descriptor(static.NewLayer(a.config, chartConfigMediaType))
 	if err != nil {
 		return nil, err
 	}
-	content, err := partial.Descriptor(a.content)
+	content, err := partial.Descriptor(a.chartLayer)
 	if err != nil {
 		return nil, err
 	}

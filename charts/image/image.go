@@ -24,17 +24,17 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-type options struct {
-	binaries [][]byte // one per architecture
-	caBundle []byte   // in PEM format; may be nil
-	tag      string   // repository:tag
-	platform string   // required os/arch; if empty, any
-	created  time.Time
+type imageOptions struct {
+	binaries     [][]byte // one per architecture
+	caBundle     []byte   // in PEM format; may be nil
+	tag          string   // repository:tag
+	platform     string   // required os/arch; if empty, any
+	creationTime time.Time
 }
 
 // buildImage returns the image tarball. For several binaries it creates an
 // image index, from which a runtime selects the image for its machine.
-func buildImage(o options) ([]byte, error) {
+func buildImage(o imageOptions) ([]byte, error) {
 	repository, version, err := splitTag(o.tag)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func buildImage(o options) ([]byte, error) {
 	var images []mutate.IndexAddendum
 	var docker tarball.Manifest
 	for _, binary := range o.binaries {
-		arch, err := checkBinary(binary, o.platform)
+		arch, err := checkStaticBinary(binary, o.platform)
 		if err != nil {
 			return nil, err
 		}
@@ -76,17 +76,17 @@ func buildImage(o options) ([]byte, error) {
 		// Import tools expect a single entry and select the platform within it.
 		top = mutate.IndexAddendum{Add: mutate.AppendManifests(empty.Index, images...)}
 	}
-	top.Annotations = nameAnnotations(repository, version)
-	return layoutTarball(top, docker, o.created)
+	top.Annotations = imageNameAnnotations(repository, version)
+	return ociLayoutTarball(top, docker, o.creationTime)
 }
 
 // newImage returns the single-layer image that contains binary.
-func newImage(binary []byte, arch, version string, o options) (v1.Image, error) {
+func newImage(binary []byte, arch, version string, o imageOptions) (v1.Image, error) {
 	layer, err := buildLayer(binary, o)
 	if err != nil {
 		return nil, err
 	}
-	created := v1.Time{Time: o.created.UTC()}
+	created := v1.Time{Time: o.creationTime.UTC()}
 	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	base, err = mutate.ConfigFile(base, &v1.ConfigFile{
 		Created: created, Architecture: arch, OS: "linux", RootFS: v1.RootFS{Type: "layers"},
@@ -98,7 +98,7 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 				"PATH=/usr/local/bin:/usr/bin:/bin", // for "kubectl exec -- pilot-agent request"
 				// The node metadata ISTIO_PROXY_SHA identifies the exact
 				// binary.
-				"ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:" + hexDigest(binary),
+				"ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:" + sha256Hex(binary),
 			},
 			Entrypoint: []string{"/usr/local/bin/pilot-agent"},
 			WorkingDir: "/", // the agent's paths are relative to it
@@ -119,7 +119,7 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 
 // nameAnnotations returns the annotations from which import tools read an
 // image's name.
-func nameAnnotations(repository, version string) map[string]string {
+func imageNameAnnotations(repository, version string) map[string]string {
 	return map[string]string{
 		// Skopeo.
 		"org.opencontainers.image.ref.name": version,
@@ -131,7 +131,7 @@ func nameAnnotations(repository, version string) map[string]string {
 // layoutTarball returns a reproducible tarball of an OCI image layout whose
 // only entry is top. If docker is not nil, the tarball is also a Docker
 // archive.
-func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
+func ociLayoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created ti
 	return out.Bytes(), err
 }
 
-func hexDigest(data []byte) string {
+func sha256Hex(data []byte) string {
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:])
 }
@@ -208,7 +208,7 @@ var platformByMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf
 // checkBinary verifies that binary can run in the image, which has no dynamic
 // loader and no libc, and returns its architecture. If platform is not empty,
 // the binary must be built for it.
-func checkBinary(binary []byte, platform string) (string, error) {
+func checkStaticBinary(binary []byte, platform string) (string, error) {
 	f, err := elf.NewFile(bytes.NewReader(binary))
 	if err != nil {
 		return "", fmt.Errorf("-binary: not a Linux binary: %w", err)

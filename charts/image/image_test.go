@@ -77,14 +77,14 @@ func untar(t *testing.T, raw []byte) (files map[string]tarFile, names []string) 
 
 // resolveBlob returns the blob that d refers to, after verifying its media
 // type, size and digest.
-func resolveBlob(t *testing.T, files map[string]tarFile, d descriptor, mediaType string) []byte {
+func resolveBlob(t *testing.T, files map[string]tarFile, d ociDescriptor, mediaType string) []byte {
 	t.Helper()
 	f, ok := files[blobPath(d.Digest)]
 	if !ok {
 		t.Fatalf("there is no blob %s", d.Digest)
 	}
-	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+hexDigest(f.data) {
-		t.Fatalf("the blob of %+v has %d bytes of digest %s", d, len(f.data), hexDigest(f.data))
+	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+sha256Hex(f.data) {
+		t.Fatalf("the blob of %+v has %d bytes of digest %s", d, len(f.data), sha256Hex(f.data))
 	}
 	return f.data
 }
@@ -117,13 +117,13 @@ func TestImageContents(t *testing.T) {
 				}
 			}
 			first, second := filepath.Join(dir, "1.tar"), filepath.Join(dir, "2.tar")
-			if err := run(args(first), "1700000000"); err != nil {
+			if err := runImageCommand(args(first), "1700000000"); err != nil {
 				t.Fatal(err)
 			}
 			// The input file's timestamps and mode must not affect the image.
 			later := time.Now().Add(time.Hour)
 			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
-				run(args(second), "1700000000")); err != nil {
+				runImageCommand(args(second), "1700000000")); err != nil {
 				t.Fatal(err)
 			}
 			raw, again := readFile(t, first), readFile(t, second)
@@ -139,8 +139,8 @@ func TestImageContents(t *testing.T) {
 				got["imageLayoutVersion"] != "1.0.0" {
 				t.Errorf("oci-layout %s", got)
 			}
-			ix := decodeJSON[index](t, files["index.json"].data)
-			if len(ix.Manifests) != 1 || ix.SchemaVersion != 2 || ix.MediaType != indexType {
+			ix := decodeJSON[ociIndex](t, files["index.json"].data)
+			if len(ix.Manifests) != 1 || ix.SchemaVersion != 2 || ix.MediaType != indexMediaType {
 				t.Fatalf("index %+v", ix)
 			}
 			at := ix.Manifests[0]
@@ -149,12 +149,12 @@ func TestImageContents(t *testing.T) {
 				at.Annotations["io.containerd.image.name"] != "docker.io/gowaypoint/waypoint:1.2.3" {
 				t.Errorf("index entry %+v", at)
 			}
-			m := decodeJSON[manifest](t, resolveBlob(t, files, at, manifestType))
+			m := decodeJSON[ociManifest](t, resolveBlob(t, files, at, manifestMediaType))
 			if len(m.Layers) != 1 {
 				t.Fatalf("%d layers", len(m.Layers))
 			}
-			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configType))
-			packed := resolveBlob(t, files, m.Layers[0], layerType)
+			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configMediaType))
+			packed := resolveBlob(t, files, m.Layers[0], layerMediaType)
 			docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
 			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) ||
 				!slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
@@ -163,7 +163,7 @@ func TestImageContents(t *testing.T) {
 			}
 
 			content := readFile(t, binary)
-			checkConfig(t, c, arch, content)
+			checkImageConfig(t, c, arch, content)
 			zip, err := gzip.NewReader(bytes.NewReader(packed))
 			if err != nil {
 				t.Fatal(err)
@@ -172,7 +172,7 @@ func TestImageContents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if want := []string{"sha256:" + hexDigest(layer)}; c.RootFS.Type != "layers" ||
+			if want := []string{"sha256:" + sha256Hex(layer)}; c.RootFS.Type != "layers" ||
 				!slices.Equal(c.RootFS.DiffIDs, want) {
 				t.Errorf("rootfs %+v, want diff ids %v", c.RootFS, want)
 			}
@@ -190,7 +190,7 @@ func readFile(t *testing.T, file string) []byte {
 	return raw
 }
 
-func checkConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
+func checkImageConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 	t.Helper()
 	if c.OS != "linux" || c.Architecture != arch || !c.Created.Equal(time.Unix(1700000000, 0)) || len(c.History) != 1 {
 		t.Errorf("config %+v", c)
@@ -200,7 +200,7 @@ func checkConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 		!slices.Equal(r.Entrypoint, []string{"/usr/local/bin/pilot-agent"}) {
 		t.Errorf("config %+v", r)
 	}
-	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(binary)) ||
+	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+sha256Hex(binary)) ||
 		!slices.ContainsFunc(r.Env, func(e string) bool {
 			return strings.HasPrefix(e, "PATH=/usr/local/bin:")
 		}) {
@@ -296,25 +296,25 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 					args = append(args, k, v)
 				}
 			}
-			err := run(append(args, tc.flag, tc.value), "")
+			err := runImageCommand(append(args, tc.flag, tc.value), "")
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("error %v, want %q", err, tc.want)
 			}
 		})
 	}
-	if err := run([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday"); err == nil ||
+	if err := runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday"); err == nil ||
 		!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("error %v", err)
 	}
 	if _, err := os.Stat(out); err == nil {
 		t.Error("a refused image was written")
 	}
-	if err := run([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""},
+	if err := runImageCommand([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""},
 		""); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := untar(t, readFile(t, out))
-	at := decodeJSON[index](t, files["index.json"].data).Manifests[0]
+	at := decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0]
 	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" ||
 		*at.Platform != (platform{"amd64", "linux"}) {
 		t.Errorf("containerd's name is %s, platform %v", name, at.Platform)
@@ -328,7 +328,7 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := checkBinary(binary, "linux/amd64"); err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
+	if _, err := checkStaticBinary(binary, "linux/amd64"); err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -27,16 +27,16 @@ type tarEntry struct {
 }
 
 const (
-	proxyUID  = 1337
-	agentPath = "usr/local/bin/pilot-agent"
+	proxyUID       = 1337
+	pilotAgentPath = "usr/local/bin/pilot-agent"
 )
 
 // buildLayer returns the image layer that contains binary and the files it
 // needs.
-func buildLayer(binary []byte, o options) (v1.Layer, error) {
+func buildLayer(binary []byte, o imageOptions) (v1.Layer, error) {
 	files := []tarEntry{
-		{path: agentPath, mode: 0o755, data: binary},
-		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: agentPath},
+		{path: pilotAgentPath, mode: 0o755, data: binary},
+		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: pilotAgentPath},
 		// These files name the user and group IDs, for tools that display them.
 		{
 			path: "etc/passwd", mode: 0o644,
@@ -62,7 +62,7 @@ func buildLayer(binary []byte, o options) (v1.Layer, error) {
 		files = append(files, tarEntry{path: strings.TrimPrefix(systemCAPath, "/"), mode: 0o644, data: o.caBundle})
 	}
 	var plain bytes.Buffer
-	if err := writeTar(&plain, files, o.created); err != nil {
+	if err := writeTar(&plain, files, o.creationTime); err != nil {
 		return nil, err
 	}
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(plain.Bytes())), nil }

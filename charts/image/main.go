@@ -17,16 +17,16 @@ const systemCAPath = "/etc/ssl/certs/ca-certificates.crt"
 
 // otherCAPaths lists the locations of the CA bundle on other build machines
 // (macOS, BSD and Fedora).
-var otherCAPaths = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
+var fallbackCAPaths = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
 
 func main() {
-	if err := run(os.Args[1:], os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
+	if err := runImageCommand(os.Args[1:], os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
 }
 
-func run(args []string, epoch string) error {
+func runImageCommand(args []string, epoch string) error {
 	flags := flag.NewFlagSet("image", flag.ContinueOnError)
 	var binaries []string
 	const usage = "static Linux binary to install as /usr/local/bin/pilot-agent and /usr/local/bin/waypoint; repeat " +
@@ -60,18 +60,18 @@ func run(args []string, epoch string) error {
 	if len(binaries) > 0 && *chart != "" {
 		return errors.New("-binary and -chart cannot be used together")
 	}
-	o := options{tag: *tag, platform: *platform}
+	o := imageOptions{tag: *tag, platform: *platform}
 	if epoch != "" {
 		seconds, err := strconv.ParseInt(epoch, 10, 64)
 		if err != nil || seconds < 0 {
 			return fmt.Errorf("invalid SOURCE_DATE_EPOCH %q: expected seconds since 1970", epoch)
 		}
-		o.created = time.Unix(seconds, 0)
+		o.creationTime = time.Unix(seconds, 0)
 	} else {
-		o.created = time.Unix(0, 0)
+		o.creationTime = time.Unix(0, 0)
 	}
 	if *chart != "" {
-		packed, artifact, err := buildChart(o.tag, o.created)
+		packed, artifact, err := buildChart(o.tag, o.creationTime)
 		if err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func run(args []string, epoch string) error {
 // defaultCAPath returns the path of the build machine's CA bundle, or
 // [systemCAPath] if no bundle exists.
 func defaultCAPath() string {
-	for _, name := range append([]string{systemCAPath}, otherCAPaths...) {
+	for _, name := range append([]string{systemCAPath}, fallbackCAPaths...) {
 		if _, err := os.Stat(name); err == nil {
 			return name
 		}

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-const module = "github.com/gowaypoint/gowaypoint/"
+const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 
 // TestStableAPI compares the stable packages with those of each release. A
 // release has a file in testdata that is named after its commit and lists the
@@ -30,8 +30,8 @@ func TestStableAPI(t *testing.T) {
 	for _, file := range releases {
 		commit := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(commit, func(t *testing.T) {
-			found := incompatibleChanges(loadStablePackages(t, checkOut(t, commit)), current)
-			known := readKnownChanges(t, file)
+			found := incompatibleChanges(loadStablePackages(t, checkOutCommit(t, commit)), current)
+			known := readKnownIncompatibilities(t, file)
 			for _, change := range found {
 				if !slices.Contains(known, change) {
 					t.Errorf("incompatible change: %s", change)
@@ -66,7 +66,7 @@ func incompatibleChanges(released, current map[string]*types.Package) []string {
 }
 
 // isStable reports whether the package in dir has a compatibility guarantee.
-func isStable(dir string) bool {
+func isStablePackage(dir string) bool {
 	parts := strings.Split(dir, "/")
 	return slices.Contains([]string{"authz", "extend", "telemetry", "xdsclient"}, parts[0]) &&
 		!slices.Contains(parts, "internal") && !strings.HasPrefix(dir, "authz/x/")
@@ -77,13 +77,13 @@ func isStable(dir string) bool {
 func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
 	t.Helper()
 	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}"}
-	for path := range strings.FieldsSeq(string(run(t, root, nil, "go", "list", "./..."))) {
-		if isStable(strings.TrimPrefix(path, module)) {
+	for path := range strings.FieldsSeq(string(runCommand(t, root, nil, "go", "list", "./..."))) {
+		if isStablePackage(strings.TrimPrefix(path, modulePathPrefix)) {
 			args = append(args, path)
 		}
 	}
 	exports := map[string]string{}
-	for line := range strings.Lines(string(run(t, root, nil, "go", args...))) {
+	for line := range strings.Lines(string(runCommand(t, root, nil, "go", args...))) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
 		exports[path] = file
 	}
@@ -92,8 +92,8 @@ func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
 	})
 	packages := map[string]*types.Package{}
 	for path := range exports {
-		dir, ok := strings.CutPrefix(path, module)
-		if !ok || !isStable(dir) {
+		dir, ok := strings.CutPrefix(path, modulePathPrefix)
+		if !ok || !isStablePackage(dir) {
 			continue
 		}
 		p, err := reader.Import(path)
@@ -109,14 +109,14 @@ func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
 }
 
 // checkOut copies the files of commit to a temporary directory and returns it.
-func checkOut(t *testing.T, commit string) string {
+func checkOutCommit(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	run(t, dir, run(t, "../..", nil, "git", "archive", commit), "tar", "-x")
+	runCommand(t, dir, runCommand(t, "../..", nil, "git", "archive", commit), "tar", "-x")
 	return dir
 }
 
-func readKnownChanges(t *testing.T, file string) []string {
+func readKnownIncompatibilities(t *testing.T, file string) []string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -131,7 +131,7 @@ func readKnownChanges(t *testing.T, file string) []string {
 	return changes
 }
 
-func run(t *testing.T, dir string, stdin []byte, name string, args ...string) []byte {
+func runCommand(t *testing.T, dir string, stdin []byte, name string, args ...string) []byte {
 	t.Helper()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), name, args...)

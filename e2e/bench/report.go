@@ -8,12 +8,12 @@ import (
 
 // A Report holds all results of a run. It is saved as JSON.
 type Report struct {
-	Machine   Machine   `json:"machine"`
-	Subjects  []string  `json:"subjects"`
-	Reference string    `json:"reference"` // the subject that ratios refer to
-	Samples   []*Sample `json:"samples"`
-	Summary   []Summary `json:"summary"`
-	Growth    []Growth  `json:"growth,omitempty"`
+	Machine        Machine      `json:"machine"`
+	ProxyNames     []string     `json:"subjects"`
+	ReferenceProxy string       `json:"reference"` // the subject that ratios refer to
+	Samples        []*Sample    `json:"samples"`
+	Summary        []Summary    `json:"summary"`
+	CostGrowth     []CostGrowth `json:"growth,omitempty"`
 	// Skipped lists the requested rows that could not be measured, each with
 	// its reason.
 	Skipped []*SkipError `json:"left_out,omitempty"`
@@ -24,23 +24,23 @@ type Report struct {
 // ratio compares two consecutive measurements from the same round, so a machine
 // whose speed changes from minute to minute affects both alike.
 type Summary struct {
-	Row         string  `json:"row"`
-	Subject     string  `json:"subject"`
-	Rounds      int     `json:"rounds"`
-	Median      Sample  `json:"median"`
-	CPURatio    float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
-	RateRatio   float64 `json:"rate_ratio,omitempty"`
-	P99Ratio    float64 `json:"p99_ratio,omitempty"`
-	MemoryRatio float64 `json:"memory_ratio,omitempty"` // resident memory, or peak for downloads
+	Scenario         string  `json:"row"`
+	ProxyName        string  `json:"subject"`
+	Rounds           int     `json:"rounds"`
+	Median           Sample  `json:"median"`
+	CPURatio         float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
+	RequestRateRatio float64 `json:"rate_ratio,omitempty"`
+	P99LatencyRatio  float64 `json:"p99_ratio,omitempty"`
+	MemoryRatio      float64 `json:"memory_ratio,omitempty"` // resident memory, or peak for downloads
 
 	samples []*Sample
 }
 
 // Rounds returns the number of samples that r holds for row and subject.
-func (r *Report) Rounds(row, subject string) int {
+func (r *Report) RoundCount(row, subject string) int {
 	n := 0
 	for _, s := range r.Samples {
-		if s.Row == row && s.Subject == subject {
+		if s.Scenario == row && s.ProxyName == subject {
 			n++
 		}
 	}
@@ -54,7 +54,7 @@ func (r *Report) Summarize() {
 	groups := map[key][]*Sample{}
 	var order []key
 	for _, s := range r.Samples {
-		k := key{s.Row, s.Subject}
+		k := key{s.Scenario, s.ProxyName}
 		if groups[k] == nil {
 			order = append(order, k)
 		}
@@ -66,15 +66,15 @@ func (r *Report) Summarize() {
 	}
 	for _, k := range order {
 		m := medians[k]
-		s := Summary{Row: k.row, Subject: k.subject, Rounds: len(groups[k]), Median: m, samples: groups[k]}
-		if k.subject != r.Reference {
-			own, ref := groups[k], groups[key{k.row, r.Reference}]
+		s := Summary{Scenario: k.row, ProxyName: k.subject, Rounds: len(groups[k]), Median: m, samples: groups[k]}
+		if k.subject != r.ReferenceProxy {
+			own, ref := groups[k], groups[key{k.row, r.ReferenceProxy}]
 			of := func(f func(*Sample) float64) float64 {
-				return pairedMedian(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
+				return medianOfPairedRounds(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
 			}
 			s.CPURatio = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
-			s.RateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
-			s.P99Ratio = of(func(s *Sample) float64 { return s.P99Micros })
+			s.RequestRateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
+			s.P99LatencyRatio = of(func(s *Sample) float64 { return s.P99Micros })
 			s.MemoryRatio = of(func(s *Sample) float64 { return float64(reportedMemory(s)) })
 		}
 		r.Summary = append(r.Summary, s)
@@ -83,7 +83,7 @@ func (r *Report) Summarize() {
 
 // pairedMedian applies f to the samples of a and b from each round and returns
 // the median of the results. It returns 0 if no round has both samples.
-func pairedMedian(a, b []*Sample, f func(a, b *Sample) float64) float64 {
+func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	var all []float64
 	for i := range min(len(a), len(b)) {
 		all = append(all, f(a[i], b[i]))
@@ -115,7 +115,7 @@ func reportedMemory(s *Sample) int64 {
 // that field in g. It uses reflection, so a field added to Sample is included
 // automatically.
 func medianSample(g []*Sample) Sample {
-	m := Sample{Row: g[0].Row, Subject: g[0].Subject, StartTime: g[0].StartTime}
+	m := Sample{Scenario: g[0].Scenario, ProxyName: g[0].ProxyName, StartTime: g[0].StartTime}
 	values := make([]reflect.Value, len(g))
 	for i, s := range g {
 		values[i] = reflect.ValueOf(s).Elem()

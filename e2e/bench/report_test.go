@@ -9,27 +9,27 @@ import (
 )
 
 func newSample(row, subject string, cpu, rate float64, resident int64) *Sample {
-	s := &Sample{Row: row, Subject: subject, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
+	s := &Sample{Scenario: row, ProxyName: subject, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
 	s.Memory.Resident = resident
 	return s
 }
 
 func TestSummaryIsMedianAndRatio(t *testing.T) {
-	r := &Report{Reference: "envoy", Samples: []*Sample{
+	r := &Report{ReferenceProxy: "envoy", Samples: []*Sample{
 		newSample("4x99", "envoy", 90, 10_000, 100), newSample("4x99", "waypoint", 9, 100_000, 40),
 		// An outlier round.
 		newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50),
 		newSample("4x99", "envoy", 110, 10_500, 120), newSample("4x99", "waypoint", 10, 105_000, 44),
 	}}
 	r.Summarize()
-	if len(r.Summary) != 2 || r.Summary[0].Subject != "envoy" {
+	if len(r.Summary) != 2 || r.Summary[0].ProxyName != "envoy" {
 		t.Fatalf("summary %+v", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
 	if e.CPURatio != 0 || e.Median.CPUMicrosPerReq != 100 || e.Rounds != 3 {
 		t.Errorf("reference %+v", e)
 	}
-	if w.CPURatio != 0.1 || w.RateRatio != 10 || w.MemoryRatio != 0.4 {
+	if w.CPURatio != 0.1 || w.RequestRateRatio != 10 || w.MemoryRatio != 0.4 {
 		t.Errorf("ratios %+v", w)
 	}
 }
@@ -49,11 +49,11 @@ func TestBodyRowsReportPeakMemory(t *testing.T) {
 }
 
 func TestCheckReportsMissedTargets(t *testing.T) {
-	rows := []Row{{Name: "4x99"}, {Name: RowNoTraffic}}
+	rows := []Scenario{{Name: "4x99"}, {Name: ScenarioNoTraffic}}
 	good := func() []*Sample {
 		s := []*Sample{
-			newSample("4x99", SubjectEnvoy, 100, 1, 1), newSample("4x99", SubjectWaypoint, 9, 1, 1),
-			newSample(RowNoTraffic, SubjectEnvoy, 0, 0, 70e6), newSample(RowNoTraffic, SubjectWaypoint, 0, 0, 29e6),
+			newSample("4x99", ProxyEnvoy, 100, 1, 1), newSample("4x99", ProxyWaypoint, 9, 1, 1),
+			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6), newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
 		s[1].AllocsPerReq, s[3].Memory.Anonymous = 1.5, 14<<20
 		return s
@@ -82,10 +82,10 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &Report{Reference: SubjectEnvoy, Samples: good()}
+			r := &Report{ReferenceProxy: ProxyEnvoy, Samples: good()}
 			c.change(r.Samples)
 			r.Summarize()
-			got := r.Check(rows, c.slack)
+			got := r.CheckTargets(rows, c.slack)
 			if len(got) != len(c.want) {
 				t.Fatalf("%q, want %q", got, c.want)
 			}
@@ -101,7 +101,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 // TestTargetsHaveRows verifies that the rows of every target and goal exist and
 // belong to the default set.
 func TestTargetsHaveRows(t *testing.T) {
-	usual, err := SelectRows("", SetUsual)
+	usual, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,8 +109,8 @@ func TestTargetsHaveRows(t *testing.T) {
 	for _, r := range usual {
 		names[r.Name] = true
 	}
-	for _, target := range slices.Concat(Targets(), Goals()) {
-		for _, row := range target.Rows {
+	for _, target := range slices.Concat(PerformanceTargets(), PerformanceGoals()) {
+		for _, row := range target.ScenarioNames {
 			if !names[row] {
 				t.Errorf("%s: no row %s in the usual set", target.Description, row)
 			}
@@ -120,13 +120,13 @@ func TestTargetsHaveRows(t *testing.T) {
 
 func TestWriteMarkdownReport(t *testing.T) {
 	r := &Report{
-		Reference: SubjectEnvoy, Samples: []*Sample{
-			newSample("4x99", SubjectEnvoy, 100, 10_000, 1e6), newSample("4x99", SubjectWaypoint, 9, 100_000, 2e6),
+		ReferenceProxy: ProxyEnvoy, Samples: []*Sample{
+			newSample("4x99", ProxyEnvoy, 100, 10_000, 1e6), newSample("4x99", ProxyWaypoint, 9, 100_000, 2e6),
 		},
 	}
 	r.Summarize()
 	var b strings.Builder
-	if err := r.Write(&b, Rows(), "make bench"); err != nil {
+	if err := r.Write(&b, Scenarios(), "make bench"); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
@@ -143,14 +143,14 @@ func TestWriteMarkdownReport(t *testing.T) {
 }
 
 func TestSelectRows(t *testing.T) {
-	rows, err := SelectRows("4x99,policies-1000", "")
+	rows, err := SelectScenarios("4x99,policies-1000", "")
 	if err != nil || len(rows) != 2 || rows[1].Policy.Count != 1000 {
 		t.Errorf("%+v, error %v", rows, err)
 	}
-	if _, err := SelectRows("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
+	if _, err := SelectScenarios("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
 		t.Errorf("error %v; want one that lists the rows", err)
 	}
-	all, err := SelectRows("", SetUsual)
+	all, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,12 +162,12 @@ func TestSelectRows(t *testing.T) {
 }
 
 func TestComparedRowsAreGrouped(t *testing.T) {
-	rows, err := SelectRows("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
+	rows, err := SelectScenarios("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, group := range GroupComparedRows(rows) {
+	for _, group := range GroupComparedScenarios(rows) {
 		var names []string
 		for _, row := range group {
 			names = append(names, row.Name)

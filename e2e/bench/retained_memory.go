@@ -20,27 +20,27 @@ const (
 // MeasureRetainedMemory measures how much memory the proxy retains after
 // clients with idle tunnels disconnect. It waits up to a minute for the memory
 // to be released. The result is a line of the growth table.
-func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.Subject) (Growth, error) {
-	g := Growth{
+func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) (CostGrowth, error) {
+	g := CostGrowth{
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
-		Sizes: [3]int{99, 990, 9900},
+		InputSizes: [3]int{99, 990, 9900},
 	}
-	_, err := l.measureOnCPUs(ctx, s, Row{Name: "leaving", run: func(ctx context.Context, s *measurement) error {
+	_, err := l.measureOnCPUs(ctx, s, Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *measurement) error {
 		// Take the baseline after a first round of clients. The code and the
 		// pools that serve them stay resident by design.
-		if err := s.openAndCloseTunnels(ctx, g.Sizes[0]); err != nil {
+		if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
 			return err
 		}
-		time.Sleep(settleTime)
+		time.Sleep(memorySettleTime)
 		start, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err != nil {
 			return err
 		}
-		for i, n := range g.Sizes {
+		for i, n := range g.InputSizes {
 			if err := s.openAndCloseTunnels(ctx, n); err != nil {
 				return err
 			}
-			if g.Cost[i], err = s.waitForMemoryRelease(ctx, start); err != nil {
+			if g.CostBySize[i], err = s.waitForMemoryRelease(ctx, start); err != nil {
 				return err
 			}
 		}
@@ -56,7 +56,7 @@ func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 	if _, err := s.openTunnels(ctx, tunnels/each, each); err != nil {
 		return err
 	}
-	time.Sleep(settleTime)
+	time.Sleep(memorySettleTime)
 	load.CloseAll(s.conns)
 	s.conns = nil
 	return nil

@@ -37,17 +37,17 @@ func warmHTTP1(s *measurement, t *load.Tunnel) error {
 			return err
 		}
 	}
-	return errors.Join(t.Do(s.target.DeniedPost("/")), t.Close())
+	return errors.Join(t.Do(s.target.NewDeniedPostRequest("/")), t.Close())
 }
 
 // warmUpload warms up the proxy with small uploads and verifies that the policy
 // denies a GET.
 func warmUpload(s *measurement, t *load.Tunnel) error {
-	small := s.target.Upload(1)
+	small := s.target.NewUploadRequest(1)
 	for range warmupRequestCount {
 		if err := t.Do(small); err != nil {
 			return err
 		}
 	}
-	return errors.Join(t.Do(s.target.DeniedGet("/")), t.Close())
+	return errors.Join(t.Do(s.target.NewDeniedGetRequest("/")), t.Close())
 }

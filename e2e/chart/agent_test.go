@@ -35,7 +35,7 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 		"limits.memory": fmt.Sprint(c.Resources.Limits.Memory().Value()),
 	}
 	o := bootstrap.Options{
-		RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) { return nil, nil },
+		RootDir: t.TempDir(), Version: "0.1.0", InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	}
 	env := map[string]string{}
 	for _, e := range c.Env {
@@ -125,7 +125,7 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 				if c := b.Identity.CSR; c.Namespace != d.Namespace || c.ServiceAccount != account {
 					t.Errorf("identity %s/%s", c.Namespace, c.ServiceAccount)
 				}
-				for _, r := range b.Reports {
+				for _, r := range b.UnsupportedSettings {
 					if r.Warn {
 						t.Errorf("our agent warns: %+v", r)
 					}

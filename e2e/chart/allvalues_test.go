@@ -30,7 +30,7 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	if err := yaml.Unmarshal(values, &changed); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range unchangedPaths("", defaults, changed) {
+	for _, path := range unchangedValuePaths("", defaults, changed) {
 		t.Error("not changed in testdata/every.yaml:", path)
 	}
 	_, objects := mustRender(t, string(values))
@@ -42,11 +42,11 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 
 // unchangedPaths returns the paths of the values in defaults that are missing
 // from changed or have the same value there.
-func unchangedPaths(path string, defaults, changed any) (paths []string) {
+func unchangedValuePaths(path string, defaults, changed any) (paths []string) {
 	d, ok := defaults.(map[string]any)
 	if c, both := changed.(map[string]any); ok && both && len(d) > 0 {
 		for key, value := range d {
-			paths = append(paths, unchangedPaths(fmt.Sprintf("%s/%s", path, key), value, c[key])...)
+			paths = append(paths, unchangedValuePaths(fmt.Sprintf("%s/%s", path, key), value, c[key])...)
 		}
 		return paths
 	}

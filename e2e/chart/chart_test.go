@@ -51,7 +51,7 @@ func exampleValues(t *testing.T) map[string]string {
 	return out
 }
 
-func mustRender(t *testing.T, values string) (Rendered, Objects) {
+func mustRender(t *testing.T, values string) (RenderedChart, ChartObjects) {
 	t.Helper()
 	r, err := Render(t.Context(), charts.Waypoint(), releaseName, releaseNamespace, values)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestExamplesMatchGolden(t *testing.T) {
 	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {
 			r, objects := mustRender(t, values)
-			checkConsistency(t, objects)
+			checkObjectsConsistent(t, objects)
 			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" +
 				regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
 			golden := filepath.Join("testdata", name+".golden.yaml")
@@ -91,7 +91,7 @@ func TestExamplesMatchGolden(t *testing.T) {
 	}
 }
 
-func checkConsistency(t *testing.T, o Objects) {
+func checkObjectsConsistent(t *testing.T, o ChartObjects) {
 	t.Helper()
 	if len(o.Deployments) == 0 || len(o.Services) != len(o.Deployments) || len(o.Gateways) != len(o.Deployments) {
 		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments),

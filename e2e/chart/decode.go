@@ -18,7 +18,7 @@ import (
 
 // Objects holds the decoded objects of a rendered chart. Each map is keyed by
 // "namespace/name".
-type Objects struct {
+type ChartObjects struct {
 	Deployments       map[string]*appsv1.Deployment
 	Services          map[string]*corev1.Service
 	ServiceAccounts   map[string]*corev1.ServiceAccount
@@ -56,18 +56,18 @@ type PodMonitor struct {
 
 // Decode parses manifests strictly. It returns an error for an unknown field, a
 // duplicate key, an unexpected kind or a duplicate object.
-func Decode(manifests []string) (Objects, error) {
+func Decode(manifests []string) (ChartObjects, error) {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
 		corev1.AddToScheme, appsv1.AddToScheme, autoscalingv2.AddToScheme, policyv1.AddToScheme,
 		networkingv1.AddToScheme, gatewayv1.Install,
 	} {
 		if err := add(scheme); err != nil {
-			return Objects{}, err
+			return ChartObjects{}, err
 		}
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
-	out := Objects{
+	out := ChartObjects{
 		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{},
 		ServiceAccounts:   map[string]*corev1.ServiceAccount{},
 		Gateways:          map[string]*gatewayv1.Gateway{},
@@ -78,36 +78,36 @@ func Decode(manifests []string) (Objects, error) {
 	}
 	for _, text := range manifests {
 		if handled, err := out.decodePrometheusObject(text); err != nil {
-			return Objects{}, fmt.Errorf("%w in\n%s", err, text)
+			return ChartObjects{}, fmt.Errorf("%w in\n%s", err, text)
 		} else if handled {
 			continue
 		}
 		object, kind, err := decoder.Decode([]byte(text), nil, nil)
 		if err != nil {
-			return Objects{}, fmt.Errorf("%w in\n%s", err, text)
+			return ChartObjects{}, fmt.Errorf("%w in\n%s", err, text)
 		}
 		switch o := object.(type) {
 		case *appsv1.Deployment:
-			err = putUnique(out.Deployments, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.Deployments, o.Namespace, o.Name, o)
 		case *corev1.Service:
-			err = putUnique(out.Services, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.Services, o.Namespace, o.Name, o)
 		case *corev1.ServiceAccount:
-			err = putUnique(out.ServiceAccounts, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.ServiceAccounts, o.Namespace, o.Name, o)
 		case *gatewayv1.Gateway:
-			err = putUnique(out.Gateways, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.Gateways, o.Namespace, o.Name, o)
 		case *autoscalingv2.HorizontalPodAutoscaler:
-			err = putUnique(out.Autoscalers, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.Autoscalers, o.Namespace, o.Name, o)
 		case *policyv1.PodDisruptionBudget:
-			err = putUnique(out.DisruptionBudgets, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.DisruptionBudgets, o.Namespace, o.Name, o)
 		case *networkingv1.NetworkPolicy:
-			err = putUnique(out.NetworkPolicies, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.NetworkPolicies, o.Namespace, o.Name, o)
 		case *corev1.ConfigMap:
-			err = putUnique(out.ConfigMaps, o.Namespace, o.Name, o)
+			err = putUniqueObject(out.ConfigMaps, o.Namespace, o.Name, o)
 		default:
 			err = fmt.Errorf("kind %s is not one that the chart makes", kind)
 		}
 		if err != nil {
-			return Objects{}, err
+			return ChartObjects{}, err
 		}
 	}
 	return out, nil
@@ -115,25 +115,25 @@ func Decode(manifests []string) (Objects, error) {
 
 // decodePrometheusObject decodes the manifest text into o if it is a PodMonitor
 // or a PrometheusRule, and reports whether it was.
-func (o Objects) decodePrometheusObject(text string) (bool, error) {
+func (o ChartObjects) decodePrometheusObject(text string) (bool, error) {
 	switch {
 	case strings.Contains(text, "\nkind: PodMonitor\n"):
 		m := &PodMonitor{}
 		if err := yaml.UnmarshalStrict([]byte(text), m); err != nil {
 			return false, err
 		}
-		return true, putUnique(o.PodMonitors, m.Namespace, m.Name, m)
+		return true, putUniqueObject(o.PodMonitors, m.Namespace, m.Name, m)
 	case strings.Contains(text, "\nkind: PrometheusRule\n"):
 		r := &PrometheusRule{}
 		if err := yaml.UnmarshalStrict([]byte(text), r); err != nil {
 			return false, err
 		}
-		return true, putUnique(o.PrometheusRules, r.Namespace, r.Name, r)
+		return true, putUniqueObject(o.PrometheusRules, r.Namespace, r.Name, r)
 	}
 	return false, nil
 }
 
-func putUnique[T any](to map[string]T, namespace, name string, object T) error {
+func putUniqueObject[T any](to map[string]T, namespace, name string, object T) error {
 	key := namespace + "/" + name
 	if _, ok := to[key]; ok {
 		return fmt.Errorf("%T %s is there twice", object, key)

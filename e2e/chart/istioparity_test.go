@@ -33,7 +33,7 @@ func istioDir(t *testing.T) string {
 // waypoint template, for the Gateway default/namespace in network-1. Istio's
 // test passes no values to the template, so istioTemplateObjects fills in those
 // of a default installation.
-func istioTemplateObjects(t *testing.T, istio string) Objects {
+func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,
 		"pilot/pkg/config/kube/gatewaycommon/testdata/deployment/waypoint.yaml"))

@@ -34,7 +34,7 @@ func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 				values = string(text)
 			}
 			_, objects := mustRender(t, values)
-			checkConsistency(t, objects)
+			checkObjectsConsistent(t, objects)
 			for key, d := range objects.Deployments {
 				result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &d.Spec.Template.ObjectMeta,
 					&d.Spec.Template.Spec))

@@ -87,9 +87,9 @@ func runCollector(protocol, address, behavior string) error {
 	if err != nil {
 		return err
 	}
-	f, config := otlpreceiver.NewFactory(), configMap{"protocols": configMap{protocol: configMap{"endpoint": address}}}
+	f, config := otlpreceiver.NewFactory(), receiverConfig{"protocols": receiverConfig{protocol: receiverConfig{"endpoint": address}}}
 	if protocol == "zipkin" {
-		f, config = zipkinreceiver.NewFactory(), configMap{"endpoint": address}
+		f, config = zipkinreceiver.NewFactory(), receiverConfig{"endpoint": address}
 	}
 	if _, err := startReceiver(f, config, consume, consumertest.NewNop()); err != nil {
 		return err
@@ -105,9 +105,9 @@ type collectorProcess struct {
 
 	kill func()
 
-	mu         sync.Mutex
-	spans      map[string]bool
-	rejections int // by the most recently started collector
+	mu              sync.Mutex
+	receivedSpans   map[string]bool
+	rejectedBatches int // by the most recently started collector
 }
 
 // start starts a collector subprocess with the given behavior and returns when
@@ -123,7 +123,7 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 	testutil.NoError(t, err)
 	testutil.NoError(t, cmd.Start())
 	p.mu.Lock()
-	p.rejections = 0
+	p.rejectedBatches = 0
 	p.mu.Unlock()
 	listening, exited := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -134,9 +134,9 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 			case line == readyLine:
 				close(listening)
 			case line == rejectionLine:
-				p.rejections++
+				p.rejectedBatches++
 			case strings.Contains(line, " "):
-				p.spans[line] = true
+				p.receivedSpans[line] = true
 			}
 			p.mu.Unlock()
 		}
@@ -160,7 +160,7 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 func (p *collectorProcess) spanCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.spans)
+	return len(p.receivedSpans)
 }
 
 // rejectionCount returns the number of batches that the most recently started
@@ -168,5 +168,5 @@ func (p *collectorProcess) spanCount() int {
 func (p *collectorProcess) rejectionCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.rejections
+	return p.rejectedBatches
 }

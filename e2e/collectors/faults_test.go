@@ -36,7 +36,7 @@ var spanMetric = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(
 func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	t.Helper()
 	var text strings.Builder
-	testutil.NoError(t, m.Server.Registry().WriteProxy(&text))
+	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&text))
 	found := spanMetric.FindAllStringSubmatch(text.String(), -1)
 	if len(found) != 3 {
 		t.Fatalf("metrics of spans: %q", found)
@@ -59,11 +59,11 @@ func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
 	images, telemetry := map[string]fake.Image{
-		"otlp-tls": forwardingImage(portalloc.Address(t)), "als": forwardingImage(portalloc.Address(t)),
+		"otlp-tls": forwardingImage(portalloc.ClaimAddress(t)), "als": forwardingImage(portalloc.ClaimAddress(t)),
 	}, ""
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
-		p := &collectorProcess{protocol: kind, address: portalloc.Address(t), spans: map[string]bool{}}
+		p := &collectorProcess{protocol: kind, address: portalloc.ClaimAddress(t), receivedSpans: map[string]bool{}}
 		collectors[kind] = p
 		images[map[string]string{
 			"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http",

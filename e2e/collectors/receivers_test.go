@@ -34,35 +34,35 @@ import (
 // A collector is an in-process OpenTelemetry collector whose receivers store
 // all spans and logs in sinks.
 type collector struct {
-	zipkin, otlpGRPC, otlpHTTP, otlpTLS string // listen addresses
+	zipkinAddr, otlpGRPCAddr, otlpHTTPAddr, otlpTLSAddr string // listen addresses
 
 	spans consumertest.TracesSink
 	logs  consumertest.LogsSink
 }
 
-type configMap = map[string]any
+type receiverConfig = map[string]any
 
 // startCollector starts a collector with its receivers on free ports.
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{
-		zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t),
-		otlpTLS: portalloc.Address(t),
+		zipkinAddr: portalloc.ClaimAddress(t), otlpGRPCAddr: portalloc.ClaimAddress(t), otlpHTTPAddr: portalloc.ClaimAddress(t),
+		otlpTLSAddr: portalloc.ClaimAddress(t),
 	}
 	cert, key := newServerCertificate()
-	c.runReceiver(t, zipkinreceiver.NewFactory(), configMap{"endpoint": c.zipkin})
-	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{
-		"protocols": configMap{"grpc": configMap{"endpoint": c.otlpGRPC}, "http": configMap{"endpoint": c.otlpHTTP}},
+	c.runReceiver(t, zipkinreceiver.NewFactory(), receiverConfig{"endpoint": c.zipkinAddr})
+	c.runReceiver(t, otlpreceiver.NewFactory(), receiverConfig{
+		"protocols": receiverConfig{"grpc": receiverConfig{"endpoint": c.otlpGRPCAddr}, "http": receiverConfig{"endpoint": c.otlpHTTPAddr}},
 	})
-	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{
-		"protocols": configMap{
-			"http": configMap{"endpoint": c.otlpTLS, "tls": configMap{"cert_pem": cert, "key_pem": key}},
+	c.runReceiver(t, otlpreceiver.NewFactory(), receiverConfig{
+		"protocols": receiverConfig{
+			"http": receiverConfig{"endpoint": c.otlpTLSAddr, "tls": receiverConfig{"cert_pem": cert, "key_pem": key}},
 		},
 	})
 	return c
 }
 
-func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config configMap) {
+func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config receiverConfig) {
 	t.Helper()
 	parts, err := startReceiver(f, config, &c.spans, &c.logs)
 	testutil.NoError(t, err)
@@ -80,7 +80,7 @@ func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config configM
 // startReceiver starts an OpenTelemetry collector receiver that passes its
 // input to the spans and logs consumers. It returns the started components.
 func startReceiver(
-	f receiver.Factory, config configMap, spans consumer.Traces, logs consumer.Logs,
+	f receiver.Factory, config receiverConfig, spans consumer.Traces, logs consumer.Logs,
 ) (parts []component.Component, err error) {
 	cfg := f.CreateDefaultConfig()
 	if err := confmap.NewFromStringMap(config).Unmarshal(cfg); err != nil {
@@ -112,7 +112,7 @@ func startReceiver(
 
 // forwardingImage returns a container image that relays each connection to the
 // address to. It is used for servers that open their own listener.
-func forwardingImage(to string) fake.Image {
+func forwardingImage(targetAddr string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {
 			c, err := l.Accept()
@@ -121,7 +121,7 @@ func forwardingImage(to string) fake.Image {
 			}
 			go func() {
 				defer func() { _ = c.Close() }()
-				up, err := net.Dial("tcp", to)
+				up, err := net.Dial("tcp", targetAddr)
 				if err != nil {
 					return // the client sees a closed connection
 				}

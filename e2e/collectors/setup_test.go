@@ -133,9 +133,9 @@ func startMesh(
 ) (*fake.Mesh, *collector, *accessLogService) {
 	t.Helper()
 	c, als := startCollector(t), startLogService(t)
-	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkin), "otlp-grpc": forwardingImage(c.otlpGRPC),
-		"otlp-http": forwardingImage(c.otlpHTTP),
-		"otlp-tls":  forwardingImage(c.otlpTLS), "als": forwardingImage(als.addr)}
+	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkinAddr), "otlp-grpc": forwardingImage(c.otlpGRPCAddr),
+		"otlp-http": forwardingImage(c.otlpHTTPAddr),
+		"otlp-tls":  forwardingImage(c.otlpTLSAddr), "als": forwardingImage(als.addr)}
 	for name, image := range images {
 		all[name] = image
 	}

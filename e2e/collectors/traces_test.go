@@ -64,7 +64,7 @@ type instrumentedApp struct {
 
 func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 	provider := func(name string) *sdktrace.TracerProvider {
-		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPC),
+		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPCAddr),
 			otlptracegrpc.WithInsecure())
 		testutil.NoError(t, err)
 		return sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter),
@@ -88,7 +88,7 @@ func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 
 func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 	tracer := func(name string) *zipkingo.Tracer {
-		reporter := zipkinreporter.NewReporter("http://"+c.zipkin+"/api/v2/spans", zipkinreporter.BatchSize(1))
+		reporter := zipkinreporter.NewReporter("http://"+c.zipkinAddr+"/api/v2/spans", zipkinreporter.BatchSize(1))
 		t.Cleanup(func() { _ = reporter.Close() }) // unsent spans are no longer needed
 		endpoint, err := zipkingo.NewEndpoint(name, "")
 		testutil.NoError(t, err)
@@ -163,7 +163,7 @@ func TestSpansFormOneTrace(t *testing.T) {
 			}
 		})
 	}
-	for _, e := range m.Server.Report().UnsupportedFields {
+	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
 		if e.Class == xdsfields.FailClosed {
 			t.Errorf("%s is refused: %s", e.Path, e.Reason)
 		}
@@ -234,11 +234,11 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 	m, _, _ := startMesh(t, tracingTelemetry("echo-v1", "datadog")+tracingTelemetry("echo-v2", "skywalking"), nil)
 	for _, want := range []string{"DatadogConfig is not supported", "SkyWalkingConfig is not supported"} {
 		found := false
-		for _, n := range m.Server.Report().Notes {
+		for _, n := range m.Waypoint.SupportReport().Notes {
 			found = found || strings.Contains(n.Text, want)
 		}
 		if !found {
-			t.Errorf("%s is not among the notes %v", want, m.Server.Report().Notes)
+			t.Errorf("%s is not among the notes %v", want, m.Waypoint.SupportReport().Notes)
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {

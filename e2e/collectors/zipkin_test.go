@@ -37,7 +37,7 @@ func TestZipkinServer(t *testing.T) {
 	testutil.NoError(t, err)
 	defer server.Stop()
 	addr := strings.TrimPrefix(server.URL, "http://")
-	app := newZipkinApp(t, &collector{zipkin: addr})
+	app := newZipkinApp(t, &collector{zipkinAddr: addr})
 	handler := app.wrapHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/broken" {
 			w.WriteHeader(http.StatusServiceUnavailable)

@@ -33,7 +33,7 @@ type jsonObject = map[string]any
 
 // intendedConfig holds the manifests that the cluster declares. The service
 // address is the one that package e2e/internal/testmesh uses.
-const intendedConfig = baseManifests + readOnlyPolicy + denyInternalPolicy
+const declaredManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
 
 const baseManifests = `
 apiVersion: v1
@@ -96,18 +96,18 @@ var policyFaults = []struct{ name, old, new string }{
 
 func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	dir := t.TempDir()
-	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(intendedConfig), 0o600))
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(declaredManifests), 0o600))
 	for _, fault := range policyFaults {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			faulty := strings.Replace(intendedConfig, fault.old, fault.new, 1)
+			faulty := strings.Replace(declaredManifests, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Port: testmesh.HTTP, Edit: func(_ *sidebyside.Side, r *testmesh.Resources) {
+				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) {
 					installHTTPPolicies(t, r, faulty)
-				}, Serve: serveOK,
+				}, ServeTunnel: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
-			lab.EachParallel(func(s *sidebyside.Side) {
+			lab.ForEachSideParallel(func(s *sidebyside.Side) {
 				want := 1
 				if fault.name == "none" {
 					want = 0
@@ -157,23 +157,23 @@ spec:
 			t.Parallel()
 			faulty := strings.Replace(declared+policy, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
 						r.Endpoints = nil // otherwise Unmarshal would merge old values
-						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2",
-							s.Network+".9")), &r.Endpoints))
+						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.NetworkPrefix+".2",
+							s.NetworkPrefix+".9")), &r.Endpoints))
 					}
 				},
 				// Send nothing and close with the client.
-				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
+				ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
 			})
 			if fault.name == "nobody is there" {
-				lab.Each(func(s *sidebyside.Side) { s.Pod.RejectStatus.Store(http.StatusServiceUnavailable) })
+				lab.ForEachSide(func(s *sidebyside.Side) { s.Pod.RejectStatus.Store(http.StatusServiceUnavailable) })
 			}
 			ca := writeCAFiles(t, lab.CA)
-			lab.EachParallel(func(s *sidebyside.Side) {
+			lab.ForEachSideParallel(func(s *sidebyside.Side) {
 				want := fault.ours
 				if s == lab.Envoy {
 					want = fault.envoy
@@ -215,9 +215,9 @@ func runConformance(t *testing.T, configDir, ca string, s *sidebyside.Side) (out
 // compilePolicies compiles the policies in text for the helloworld Service, as
 // istiod would.
 func compilePolicies(t *testing.T, text string, tcp bool) *istio.Rules {
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 	testutil.NoError(t, err)
-	target, err := set.Target(manifest.TargetOptions{For: "Service/default/helloworld", TCP: tcp})
+	target, err := set.ResolveTarget(manifest.TargetOptions{TargetName: "Service/default/helloworld", TCP: tcp})
 	testutil.NoError(t, err)
 	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 	testutil.NoError(t, err)
@@ -249,7 +249,7 @@ func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 
 // installTCPPolicies is like installHTTPPolicies for a TCP port.
 func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
-	r.EachObject(func(o map[string]any) {
+	r.ForEachJSONObject(func(o map[string]any) {
 		if filters, ok := o["filters"].([]any); ok &&
 			o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
 			filters = slices.DeleteFunc(filters, func(f any) bool {

@@ -45,7 +45,7 @@ func TestFailureReportsAgree(t *testing.T) {
 	keys := httptest.NewServer(http.NotFoundHandler()) // a JWKS endpoint that always returns 404
 	t.Cleanup(keys.Close)
 	old, oldFile := newExpiredCert(t)
-	misbehavingImages["expired"] = serveTLS(old)
+	misbehavingImages["expired"] = tlsServerImage(old)
 	manifests := strings.NewReplacer("{keys}", keys.URL, "{expired}", oldFile)
 	// These placeholders make request headers exceed the size limit or the
 	// count limit.
@@ -54,28 +54,28 @@ func TestFailureReportsAgree(t *testing.T) {
 		fmt.Fprintf(&many, " x-%d:y", i)
 	}
 	requestReplacer := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String(),
-		"{other audience}", bearer(`"aud":"other"`), "{future}", bearer(`"aud":"shop","nbf":4102444800`))
+		"{other audience}", bearerTokenHeader(`"aud":"other"`), "{future}", bearerTokenHeader(`"aud":"shop","nbf":4102444800`))
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
-			f, log := readTable(t, path), &logRecorder{}
+			f, log := readFailureTable(t, path), &logRecorder{}
 			m := fake.Start(t, fake.Options{
 				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsNames,
 				Images:     misbehavingImages,
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
-			w := &observedMesh{m, log, startAdmin(t, m.Server)}
+			w := &observedMesh{m, log, startAdmin(t, m.Waypoint)}
 			if f.laterManifests != "" {
 				m.Istiod.Apply(f.laterManifests)
 			}
-			for _, r := range f.rows {
+			for _, r := range f.cases {
 				t.Run(r.String(), func(t *testing.T) {
-					live := w.watch(t)
+					live := w.watchFailedRequests(t)
 					for _, line := range r.requests {
 						m.Do(t, requestReplacer.Replace(line))
 					}
-					fake.Eventually(t, "all agree", func() error { return w.checkReports(&r) })
+					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&r) })
 					if r.service != "" {
-						w.checkAttribution(t, &r, live)
+						w.checkServiceAttribution(t, &r, live)
 					}
 				})
 			}
@@ -93,12 +93,12 @@ type observedMesh struct {
 // checkReports returns an error that names the first source that does not
 // report the failure as r describes it. The sources are the log, /top and the
 // metrics.
-func (w *observedMesh) checkReports(r *failureRow) error {
+func (w *observedMesh) checkFailureReports(r *failureCase) error {
 	var top admin.TopSnapshot
-	if err := json.Unmarshal(w.get(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
+	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
 		return err
 	}
-	metrics := string(w.get(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
+	metrics := string(w.httpGet(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
 	matchesRow := func(reason, lookAt string) bool {
 		return strings.Contains(reason, r.reason) && strings.Contains(lookAt, r.hint)
 	}
@@ -108,31 +108,31 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 	case r.cause != "":
 		logged, series = " failed\" .* cause="+r.cause+" ", `waypoint_failures_total{cause="`+r.cause+`"}`
 		for _, f := range top.Failures {
-			shown = shown || f.Cause.String() == r.cause && matchesRow(f.Reason, f.Hint)
+			shown = shown || f.Cause.String() == r.cause && matchesRow(f.Reason, f.TroubleshootingHint)
 		}
-	case r.policy != "":
-		logged, series = " denied\" .* policy="+r.policy+" ", `waypoint_authz_decisions_total{policy="`+r.policy+`"`
+	case r.denyingPolicy != "":
+		logged, series = " denied\" .* policy="+r.denyingPolicy+" ", `waypoint_authz_decisions_total{policy="`+r.denyingPolicy+`"`
 		shown = slices.ContainsFunc(top.Policies, func(p admin.PolicyDecisionCount) bool {
-			return p.Policy == r.policy && p.Result == "denied" && p.Decisions > 0
+			return p.Policy == r.denyingPolicy && p.Result == "denied" && p.Decisions > 0
 		})
-	case r.application != "":
-		logged, series = `application responded.* status=`+r.application+" ", "istio_requests_total{"
+	case r.applicationStatus != "":
+		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
 		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool {
-			return matchesRow(c.Reason, c.Hint)
+			return matchesRow(c.Reason, c.TroubleshootingHint)
 		})
 		// Istio's metric has no response flag for a status that the application
 		// sent.
 		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
-			return !strings.Contains(line, `response_code="`+r.application+`"`) ||
+			return !strings.Contains(line, `response_code="`+r.applicationStatus+`"`) ||
 				!strings.Contains(line, `response_flags="-"`)
 		}), "")
 	default:
-		logged, series = "problem="+r.problem+" ", `waypoint_problems{problem="`+r.problem+`"}`
+		logged, series = "problem="+r.configProblem+" ", `waypoint_problems{problem="`+r.configProblem+`"}`
 		for _, p := range top.Problems {
-			shown = shown || string(p.Kind) == r.problem && matchesRow(p.Reason, p.Hint)
+			shown = shown || string(p.Kind) == r.configProblem && matchesRow(p.Reason, p.Hint)
 		}
 	}
-	if r.service != "" && r.policy == "" {
+	if r.service != "" && r.denyingPolicy == "" {
 		logged += ".*service=" + r.service + "."
 	}
 	if !w.log.hasLineWith(append(strings.Split(logged, ".*"), r.reason, r.hint)...) {
@@ -160,7 +160,7 @@ func hasNonzeroSeries(metrics, series string) bool {
 	return false
 }
 
-func (w *observedMesh) get(addr, path string) []byte {
+func (w *observedMesh) httpGet(addr, path string) []byte {
 	w.mesh.T.Helper()
 	resp, err := http.Get("http://" + addr + path) // a port that the test opened
 	testutil.NoError(w.mesh.T, err)

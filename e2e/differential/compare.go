@@ -13,8 +13,8 @@ import (
 // Otherwise, difference describes the mismatch, or is empty if the outcomes
 // agree.
 func compareOutcomes(
-	s *pair.Set, c *pair.CompiledSet, view *authz.Request, envoy pair.Outcome, explain bool,
-) (exceptions oracle.Exception, difference string) {
+	s *pair.PolicySet, c *pair.CompiledPolicySet, view *authz.Request, envoy pair.ChainOutcome, explain bool,
+) (exceptions oracle.EnvoyDeviation, difference string) {
 	ours, err := c.Decide(view, explain)
 	if err != nil {
 		return 0, err.Error()
@@ -33,13 +33,13 @@ func compareOutcomes(
 // between authz's outcome ours and the outcome envoy. It returns false unless
 // the oracle matches Envoy without exceptions and matches authz with all of
 // them. Each returned exception changes the oracle's outcome.
-func explainDifference(s *pair.Set, view *authz.Request, ours, envoy pair.Outcome) (oracle.Exception, bool) {
-	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.AllExceptions) != ours {
+func explainDifference(s *pair.PolicySet, view *authz.Request, ours, envoy pair.ChainOutcome) (oracle.EnvoyDeviation, bool) {
+	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.AllDeviations) != ours {
 		return 0, false
 	}
-	var exceptions oracle.Exception
-	for e := range oracle.ExceptionNames {
-		if oracle.Decide(s, view, e) != envoy || oracle.Decide(s, view, oracle.AllExceptions&^e) != ours {
+	var exceptions oracle.EnvoyDeviation
+	for e := range oracle.DeviationNames {
+		if oracle.Decide(s, view, e) != envoy || oracle.Decide(s, view, oracle.AllDeviations&^e) != ours {
 			exceptions |= e
 		}
 	}

@@ -27,7 +27,7 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.Set.Origin, f.Description, f.Conn, f.Request.AppendWire(nil, ""),
+		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.Origin, f.Description, f.Conn, f.Request.AppendHTTP1(nil, ""),
 			f.FormatFixture(e.Port(f.Conn.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
@@ -49,6 +49,6 @@ func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.ShrinkTCP(ctx); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v\n%s", f.Set.Origin, f.Description, f.Conn, f.FormatFixture(0))
+		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.Origin, f.Description, f.Conn, f.FormatFixture(0))
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // formatFixture formats a pair as a text fixture that can be pasted into the
 // test data of authz/rbac.
-func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
+func formatFixture(s *pair.PolicySet, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
 	for i, f := range s.Filters {
 		if f.Rules != nil {
@@ -47,7 +47,7 @@ func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 			fmt.Fprintf(&b, "    %s: %q\n", authz.PeerPrincipal, r.Principal)
 		}
 		if r.FilterStateAddress != "" {
-			fmt.Fprintf(&b, "    %s: %q\n", pair.AddressKey, r.FilterStateAddress)
+			fmt.Fprintf(&b, "    %s: %q\n", pair.AddressFilterStateKey, r.FilterStateAddress)
 		}
 	}
 	line("source", view.SourceIP.String())
@@ -55,15 +55,15 @@ func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 	line("remote", view.RemoteIP.String())
 	line("destination", view.Destination.String())
 	line("sni", view.ServerName)
-	if r.Claims != nil || r.OtherMetadata != nil {
+	if r.Claims != nil || r.NonJWTMetadata != nil {
 		b.WriteString("  metadata:\n")
 		value := func(namespace, key string, v *structpb.Value) {
 			if v != nil {
 				fmt.Fprintf(&b, "    %s:\n      %s: %s\n", namespace, key, asJSON(v))
 			}
 		}
-		value(pair.JWTNamespace, pair.JWTPayload, r.Claims)
-		value(pair.OtherNamespace, pair.OtherKey, r.OtherMetadata)
+		value(pair.JWTMetadataNamespace, pair.JWTPayloadKey, r.Claims)
+		value(pair.NonJWTMetadataNamespace, pair.NonJWTMetadataKey, r.NonJWTMetadata)
 	}
 	if view.Peer != nil {
 		fmt.Fprintf(&b, "  peer: {URISANs: %q, DNSSANs: %q, Subject: %q}\n", view.Peer.URISANs, view.Peer.DNSSANs,

@@ -29,13 +29,13 @@ var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from hos
 // authz agree with Envoy on whether repeated lines are joined into one.
 func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
-	var sets []*pair.Set
+	var sets []*pair.PolicySet
 	var queries []reference.Query
 	for i, name := range names {
 		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
-		sets = append(sets, &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+		sets = append(sets, &pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
 			"p": {
 				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
 				Principals:  []*rbacv3.Principal{comma},
@@ -43,15 +43,15 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		}}}}})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
-			SetIndex: i, Request: &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
+			PolicySetIndex: i, Request: &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
 		})
 	}
 	e, ctx := sharedEnvoy(t), context.Background()
-	if err := e.Load(ctx, sets); err != nil {
+	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		t.Fatal(err)
 	}
 	err := e.RunQueries(ctx, plainConnTo("base"), queries, func(q reference.Query, reply *reference.Reply) {
-		name := names[q.SetIndex]
+		name := names[q.PolicySetIndex]
 		if reason := reply.MalformedReason(); reason != "" {
 			t.Errorf("%s: %s", name, reason)
 			return

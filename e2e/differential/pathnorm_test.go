@@ -26,35 +26,35 @@ var normalizationModes = map[string]string{
 func TestPathNormalization(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)
-	nothing := &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
-	if err := e.Load(ctx, []*pair.Set{nothing}); err != nil {
+	nothing := &pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
+	if err := e.LoadPolicySets(ctx, []*pair.PolicySet{nothing}); err != nil {
 		t.Fatal(err)
 	}
 	loopback := netip.MustParseAddr("127.0.0.1")
-	for i := range pair.Listeners {
-		l := &pair.Listeners[i]
+	for i := range pair.EnvoyListeners {
+		l := &pair.EnvoyListeners[i]
 		mode, ok := normalizationModes[l.Name]
 		if !ok {
 			continue
 		}
 		t.Run(mode, func(t *testing.T) {
-			c := &pair.Conn{Listener: l, Source: loopback, Destination: loopback}
+			c := &pair.ConnSpec{Listener: l, Source: loopback, Destination: loopback}
 			var queries []reference.Query
 			for _, target := range pathTestTargets() {
 				queries = append(queries, reference.Query{
-					Request: &pair.Request{HTTP: true, Method: "GET", Target: target, Host: "h"},
+					Request: &pair.Request{IsHTTP: true, Method: "GET", Target: target, Host: "h"},
 				})
 			}
 			seen, rejected := 0, map[string]int{}
 			err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
-				view, ok := q.Request.View(c, e.Port(l))
+				view, ok := q.Request.ToAuthzRequest(c, e.Port(l))
 				reason := reply.MalformedReason()
 				switch {
 				case reason == "":
 					seen++
 					if !ok {
-						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target, reply.DiffView(view))
-					} else if mismatch := reply.DiffView(view); mismatch != "" {
+						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target, reply.DiffRequestAttributes(view))
+					} else if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
 						t.Errorf("%q: %s", q.Request.Target, mismatch)
 					}
 				case strings.Contains(reason, "path_normalization_failed"):

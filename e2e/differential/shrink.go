@@ -11,41 +11,41 @@ import (
 // Shrink replaces the failure's pair with the smallest one it finds for which
 // authz and Envoy still differ on the same connection.
 func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
-	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
-		func(candidates []shrink.Pair) (int, error) {
-			i, description, err := firstFailure(ctx, e, f.Conn, candidates)
+	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
+		func(candidates []shrink.PolicyRequestPair) (int, error) {
+			i, description, err := firstFailingCandidate(ctx, e, f.Conn, candidates)
 			if i >= 0 {
 				f.Description = description
 			}
 			return i, err
 		})
-	f.Set, f.Request = p.Set, p.Request
+	f.PolicySet, f.Request = p.PolicySet, p.Request
 	return err
 }
 
-func firstFailure(
-	ctx context.Context, e *reference.Envoy, c *pair.Conn, candidates []shrink.Pair,
+func firstFailingCandidate(
+	ctx context.Context, e *reference.Envoy, c *pair.ConnSpec, candidates []shrink.PolicyRequestPair,
 ) (int, string, error) {
-	var sets []*pair.Set
+	var sets []*pair.PolicySet
 	var queries []reference.Query
-	compiled := make([]*pair.CompiledSet, len(candidates))
+	compiled := make([]*pair.CompiledPolicySet, len(candidates))
 	for i, p := range candidates {
 		var err error
-		if compiled[i], err = p.Set.Compile(); err != nil {
+		if compiled[i], err = p.PolicySet.Compile(); err != nil {
 			return -1, "", err
 		}
-		sets = append(sets, p.Set)
-		queries = append(queries, reference.Query{SetIndex: i, Request: p.Request})
+		sets = append(sets, p.PolicySet)
+		queries = append(queries, reference.Query{PolicySetIndex: i, Request: p.Request})
 	}
-	if err := e.Load(ctx, sets); err != nil {
+	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		return -1, "", err
 	}
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.checkReply(c, e.Port(c.Listener), sets[q.SetIndex], compiled[q.SetIndex], q.Request, reply)
+		r.checkReply(c, e.Port(c.Listener), sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
-			first, description = q.SetIndex, r.Failures[0].Description
+			first, description = q.PolicySetIndex, r.Failures[0].Description
 		}
 	})
 	return first, description, err
@@ -54,39 +54,39 @@ func firstFailure(
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
 func (f *Failure) FormatFixture(listenPort uint16) string {
-	view, _ := f.Request.View(f.Conn, listenPort)
-	return formatFixture(f.Set, f.Request, view)
+	view, _ := f.Request.ToAuthzRequest(f.Conn, listenPort)
+	return formatFixture(f.PolicySet, f.Request, view)
 }
 
 // ShrinkTCP is like [Failure.Shrink] for a TCP session. It starts a new Envoy
 // for each round.
 func (f *Failure) ShrinkTCP(ctx context.Context) error {
-	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
-		func(candidates []shrink.Pair) (int, error) {
-			var sets []*pair.Set
-			var sessions []reference.Session
+	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
+		func(candidates []shrink.PolicyRequestPair) (int, error) {
+			var sets []*pair.PolicySet
+			var sessions []reference.TCPSession
 			for i, p := range candidates {
-				sets = append(sets, p.Set)
-				sessions = append(sessions, reference.Session{SetIndex: i, Conn: f.Conn, Request: p.Request})
+				sets = append(sets, p.PolicySet)
+				sessions = append(sessions, reference.TCPSession{PolicySetIndex: i, Conn: f.Conn, Request: p.Request})
 			}
 			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
 				return -1, err
 			}
 			for i, p := range candidates {
-				compiled, err := p.Set.Compile()
+				compiled, err := p.PolicySet.Compile()
 				if err != nil {
 					return -1, err
 				}
 				r := newReport()
-				view, _ := p.Request.View(f.Conn, 0)
-				if r.recordPair(p.Set, compiled, p.Request, f.Conn, view, outcomes[i]); len(r.Failures) > 0 {
+				view, _ := p.Request.ToAuthzRequest(f.Conn, 0)
+				if r.recordComparison(p.PolicySet, compiled, p.Request, f.Conn, view, outcomes[i]); len(r.Failures) > 0 {
 					f.Description = r.Failures[0].Description
 					return i, nil
 				}
 			}
 			return -1, nil
 		})
-	f.Set, f.Request = p.Set, p.Request
+	f.PolicySet, f.Request = p.PolicySet, p.Request
 	return err
 }

@@ -188,7 +188,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	if n := requests.Load(); n < 500 {
 		t.Errorf("only %d requests: that is no steady load", n)
 	}
-	for _, p := range censusProblems(m.Server.Report()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
 		t.Error(p)
 	}
 }
@@ -216,7 +216,7 @@ func TestIstiodRestart(t *testing.T) {
 			expect([]string{"/b", "/a"}[round], 403)
 			time.Sleep(5 * time.Millisecond)
 		}
-		testutil.NoError(t, m.Server.Ready())
+		testutil.NoError(t, m.Waypoint.Ready())
 		m.Istiod.Serve()
 		now := []string{"/b", "/a"}[round]
 		Eventually(t, "what changed meanwhile arrives", func() error {

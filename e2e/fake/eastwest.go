@@ -49,7 +49,7 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, to := range p.mesh.Istiod.serviceEndpoints(r.Host) {
-		if real, ok := p.mesh.lookupHost(networkAddress(p.Network, to.IP+":15008")); ok && to.Network == p.Network {
+		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok && to.Network == p.Network {
 			p.Tunnels.Add(1)
 			relayTunnel(w, r, real)
 			return
@@ -60,7 +60,7 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 
 // networkAddress returns address qualified by network, as a key of Mesh.hosts.
 // The empty network is the waypoint's.
-func networkAddress(network, address string) string {
+func networkQualifiedAddress(network, address string) string {
 	return strings.TrimPrefix(network+"/"+address, "/")
 }
 
@@ -98,13 +98,13 @@ func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 // lookupApplication returns the real address of the application that a CONNECT
 // request to p refers to. authority is either the pod's address or the name of
 // a service that the pod belongs to.
-func (p *Pod) lookupApplication(authority string) (real string, ok bool) {
-	if real, ok = p.mesh.lookupHost("app " + authority); ok {
+func (p *Pod) lookupApplicationAddr(authority string) (real string, ok bool) {
+	if real, ok = p.mesh.lookupVirtualAddr("app " + authority); ok {
 		return real, true
 	}
 	for _, b := range p.mesh.Istiod.serviceEndpoints(authority) {
 		if b.IP == p.IP {
-			return p.mesh.lookupHost(fmt.Sprintf("app %s:%d", b.IP, b.Port))
+			return p.mesh.lookupVirtualAddr(fmt.Sprintf("app %s:%d", b.IP, b.Port))
 		}
 	}
 	return "", false

@@ -36,7 +36,7 @@ type realEnvoy struct {
 	mesh         *Mesh
 	process      *envoy.Process
 	controlPlane *testmesh.ControlPlane
-	id           *testmesh.Identity
+	identity     *testmesh.Identity
 	dnsAddr      string
 }
 
@@ -48,8 +48,8 @@ func (m *Mesh) startEnvoy(dns string) {
 	t.Helper()
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
-	e := &realEnvoy{mesh: m, id: id, dnsAddr: dns}
-	all, err := e.stockResources()
+	e := &realEnvoy{mesh: m, identity: id, dnsAddr: dns}
+	all, err := e.stockEnvoyResources()
 	testutil.NoError(t, err)
 	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
 	testutil.NoError(t, err)
@@ -108,7 +108,7 @@ func (m *Mesh) syncEnvoy() {
 // syncResources sends the Server's current resources to Envoy and waits until
 // Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
-	all, err := e.stockResources()
+	all, err := e.stockEnvoyResources()
 	testutil.NoError(e.mesh.T, err)
 	testutil.NoError(e.mesh.T, e.controlPlane.Replace(all))
 	e.waitForACKs()
@@ -122,7 +122,7 @@ func (e *realEnvoy) waitForACKs() {
 			e.mesh.T.Errorf("Envoy does not take it: %s", nack)
 		default:
 		}
-		if !e.controlPlane.IsSettled() {
+		if !e.controlPlane.AllResponsesAcknowledged() {
 			return fmt.Errorf("it has not")
 		}
 		return nil
@@ -131,7 +131,7 @@ func (e *realEnvoy) waitForACKs() {
 
 // stockResources returns the Server's xDS resources in a form that a stock
 // Envoy accepts.
-func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
+func (e *realEnvoy) stockEnvoyResources() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
 	for url, list := range map[string]*[]map[string]any{
@@ -149,7 +149,7 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	}
 	r.AdaptToStockEnvoy()
 	names := map[string]bool{}
-	r.EachObject(func(o map[string]any) {
+	r.ForEachJSONObject(func(o map[string]any) {
 		delete(o, "typed_dns_resolver_config") // use the bootstrap's test resolver
 		if name, ok := o["name"].(string); ok && o["sds_config"] != nil {
 			names[name] = true
@@ -160,7 +160,7 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 		return nil, err
 	}
 	for name := range names {
-		s, err := e.mesh.lookupSecret(name, e.id)
+		s, err := e.mesh.lookupSecret(name, e.identity)
 		if err != nil {
 			return nil, err
 		}
@@ -202,8 +202,8 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 // resourcesAsJSON returns the Server's xDS resources with the type URL url, as
 // JSON objects.
 func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
-	for _, entry := range m.Server.XDS().Snapshot(url).Entries {
-		r, ok := m.Server.XDS().Get(url, entry.Name)
+	for _, entry := range m.Waypoint.XDS().Snapshot(url).Entries {
+		r, ok := m.Waypoint.XDS().Get(url, entry.Name)
 		if !ok {
 			continue
 		}
@@ -255,7 +255,7 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 		pem, err := os.ReadFile(filepath.Clean(file))
 		return trusted(pem), err
 	}
-	r, ok := m.Server.XDS().Get(xdsclient.TypeSecret, name)
+	r, ok := m.Waypoint.XDS().Get(xdsclient.TypeSecret, name)
 	if !ok {
 		return nil, nil //nolint:nilnil // a missing secret is not an error
 	}
@@ -264,7 +264,7 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 }
 
 // isEnvoyRun reports whether this process runs its tests against a real Envoy.
-func isEnvoyRun() bool { return os.Getenv(envoyRunEnvVar) != "" }
+func isTestingRealEnvoy() bool { return os.Getenv(envoyRunEnvVar) != "" }
 
 // envoyRunEnvVar is the environment variable that is set in the child process
 // that has a dedicated network namespace; see TestFixturesOnEnvoy.

@@ -29,7 +29,7 @@ const fixtureFilterEnvVar = "ON_ENVOY"
 // intentional difference; see fixture.go. Each fixture runs in a process with a
 // dedicated network namespace, in which the pods have their real addresses.
 func TestFixturesOnEnvoy(t *testing.T) {
-	if isEnvoyRun() {
+	if isTestingRealEnvoy() {
 		t.Fatal("this test starts itself")
 	}
 	if _, err := envoy.Binary(t.Context()); err != nil { // download while the network is available

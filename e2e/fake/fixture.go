@@ -89,34 +89,34 @@ import (
 //	envoy="recv="  replaces all other outcomes on Envoy, for a reason listed in
 //	               docs/reference/envoy-differences.md
 type fixture struct {
-	path            string
-	description     string
-	meshConfig      string
-	wantCensus      []string
-	wantLog         []string
-	skipEnvoyReason string
-	dnsRecords      map[string][]string
-	sections        []fixtureSection
+	path                  string
+	description           string
+	meshConfig            string
+	wantUnsupportedConfig []string
+	wantLog               []string
+	skipEnvoyReason       string
+	dnsRecords            map[string][]string
+	sections              []fixtureSection
 }
 
 type fixtureSection struct {
 	name     string
 	text     string
-	requests []*requestLine
+	requests []*fixtureRequest
 }
 
 // A requestLine is one parsed line of a fixture's requests section.
-type requestLine struct {
-	line   int
-	source string
+type fixtureRequest struct {
+	lineNumber int
+	sourceText string
 
-	await          bool
-	repeatCount    int
-	method, target string
-	path           string
-	options        map[string]string // valueless options map to ""
-	headers        [][2]string
-	want           []expectation
+	retryUntilMatch bool
+	repeatCount     int
+	method, target  string
+	path            string
+	options         map[string]string // valueless options map to ""
+	headers         [][2]string
+	want            []expectation
 }
 
 // An expectation is one expected outcome of a request line, such as pod=NAME.
@@ -129,7 +129,7 @@ type expectation struct {
 // envoyExpectation returns the expectation that replaces all others when the
 // line runs against a real Envoy. It returns nil if the same expectations apply
 // to both proxies.
-func (r *requestLine) envoyExpectation() (*expectation, error) {
+func (r *fixtureRequest) envoyExpectation() (*expectation, error) {
 	for _, e := range r.want {
 		if e.key == "envoy" {
 			out, err := parseExpectation(e.value)
@@ -160,7 +160,7 @@ func readFixture(path string) (*fixture, error) {
 		case "census":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {
-					f.wantCensus = append(f.wantCensus, line)
+					f.wantUnsupportedConfig = append(f.wantUnsupportedConfig, line)
 				}
 			}
 		case "log":
@@ -187,7 +187,7 @@ func readFixture(path string) (*fixture, error) {
 				if err != nil {
 					return fmt.Errorf("%s:%d: %w", path, start+i, err)
 				}
-				r.line = start + i
+				r.lineNumber = start + i
 				s.requests = append(s.requests, r)
 			}
 			f.sections = append(f.sections, s)
@@ -226,14 +226,14 @@ func parseDNSRecords(text string) map[string][]string {
 	return out
 }
 
-func parseRequest(line string) (*requestLine, error) {
+func parseRequest(line string) (*fixtureRequest, error) {
 	words, err := splitWords(line)
 	if err != nil {
 		return nil, err
 	}
-	r := &requestLine{source: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
+	r := &fixtureRequest{sourceText: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
 	if len(words) > 0 && words[0] == "await" {
-		r.await, words = true, words[1:]
+		r.retryUntilMatch, words = true, words[1:]
 	}
 	if len(words) > 0 && words[0][0] == 'x' {
 		if r.repeatCount, err = strconv.Atoi(words[0][1:]); err != nil {
@@ -268,7 +268,7 @@ func parseRequest(line string) (*requestLine, error) {
 			}
 			r.want = append(r.want, e)
 		default:
-			k, v, op, err := parseWord(w)
+			k, v, op, err := parseKeyValueWord(w)
 			if err != nil {
 				return nil, err
 			}
@@ -290,7 +290,7 @@ func parseRequest(line string) (*requestLine, error) {
 }
 
 func parseExpectation(w string) (expectation, error) {
-	k, v, op, err := parseWord(w)
+	k, v, op, err := parseKeyValueWord(w)
 	switch {
 	case err != nil:
 		return expectation{}, err
@@ -313,7 +313,7 @@ func parseExpectation(w string) (expectation, error) {
 
 // parseWord splits w, which has the form key=value, key~value, key:value or
 // key. The value may be a quoted Go string.
-func parseWord(w string) (key, value, op string, err error) {
+func parseKeyValueWord(w string) (key, value, op string, err error) {
 	i := strings.IndexAny(w, "=~:")
 	if i < 0 {
 		return w, "", "", nil

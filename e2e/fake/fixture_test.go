@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 	for _, s := range istiolog.Scopes() { // istiod's logs are very verbose
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
-	if isEnvoyRun() {
+	if isTestingRealEnvoy() {
 		if err := addLocalRoutes(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -40,7 +40,7 @@ type Pod struct {
 
 // deadNode is the nodeName for pods that Kubernetes still considers ready, but
 // whose address does not respond at all.
-const deadNode = "dead"
+const deadNodeName = "dead"
 
 // An Image is an application that a pod runs. It serves connections from l
 // until l is closed.
@@ -61,7 +61,7 @@ func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 	} else {
 		m.Pods[p.Name+"."+p.Namespace] = p
 	}
-	if p.onDeadNode = spec.Spec.NodeName == deadNode; p.onDeadNode {
+	if p.onDeadNode = spec.Spec.NodeName == deadNodeName; p.onDeadNode {
 		return nil
 	}
 	hbone := spec.Annotations["ambient.istio.io/redirection"] == "enabled"
@@ -83,12 +83,12 @@ func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 			if hbone { // reachable only through a tunnel
 				addr = "app " + addr
 			} else {
-				addr = networkAddress(p.Network, addr)
+				addr = networkQualifiedAddress(p.Network, addr)
 			}
-			m.addHost(addr, l.Addr().String())
+			m.addVirtualAddr(addr, l.Addr().String())
 			p.appListeners[addr] = l
 			if port.HostPort != 0 { // reachable from all networks
-				m.addHost(fmt.Sprintf("%s:%d", port.HostIP, port.HostPort), l.Addr().String())
+				m.addVirtualAddr(fmt.Sprintf("%s:%d", port.HostIP, port.HostPort), l.Addr().String())
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 // itself remains in the cluster.
 func (p *Pod) stopApps() {
 	for addr, l := range p.appListeners {
-		p.mesh.removeHost(addr)
+		p.mesh.removeVirtualAddr(addr)
 		_ = l.Close() // this stops the application
 	}
 }
@@ -111,11 +111,11 @@ func (p *Pod) stopApps() {
 // free loopback port. In an Envoy run, it binds the address itself if exposed
 // is true, because Envoy dials addresses without translation.
 func (m *Mesh) podListener(address string, exposed bool) (net.Listener, error) {
-	real := "127.0.0.1:0"
-	if isEnvoyRun() && exposed {
-		real = address
+	appAddr := "127.0.0.1:0"
+	if isTestingRealEnvoy() && exposed {
+		appAddr = address
 	}
-	l, err := net.Listen("tcp", real)
+	l, err := net.Listen("tcp", appAddr)
 	if err == nil {
 		m.T.Cleanup(func() { _ = l.Close() })
 	}
@@ -136,7 +136,7 @@ func (p *Pod) startHBONEServer() error {
 		return err
 	}
 	cfg := id.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")
-	p.mesh.addHost(networkAddress(p.Network, p.IP+":15008"), l.Addr().String())
+	p.mesh.addVirtualAddr(networkQualifiedAddress(p.Network, p.IP+":15008"), l.Addr().String())
 	go func() {
 		for {
 			raw, err := l.Accept()
@@ -151,7 +151,7 @@ func (p *Pod) startHBONEServer() error {
 
 // handleConnect relays one CONNECT request to the pod's application.
 func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
-	real, ok := p.lookupApplication(r.Host)
+	appAddr, ok := p.lookupApplicationAddr(r.Host)
 	if r.Method != http.MethodConnect || !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
@@ -161,14 +161,14 @@ func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 	if p.Baggage != "" {
 		w.Header().Set("baggage", p.Baggage)
 	}
-	relayTunnel(w, r, real)
+	relayTunnel(w, r, appAddr)
 }
 
 // relayTunnel dials the TCP address real and copies data between that
 // connection and the CONNECT stream.
-func relayTunnel(w http.ResponseWriter, r *http.Request, real string) {
+func relayTunnel(w http.ResponseWriter, r *http.Request, appAddr string) {
 	var d net.Dialer
-	conn, err := d.DialContext(r.Context(), "tcp", real)
+	conn, err := d.DialContext(r.Context(), "tcp", appAddr)
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return

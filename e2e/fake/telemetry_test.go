@@ -133,7 +133,7 @@ func TestAccessLog(t *testing.T) {
 // sample's value is stored under the empty key.
 func (m *Mesh) metricSamples(name string) []map[string]string {
 	var b bytes.Buffer
-	testutil.NoError(m.T, m.Server.Registry().WriteProxy(&b))
+	testutil.NoError(m.T, m.Waypoint.Registry().WriteProxy(&b))
 	var out []map[string]string
 	for _, line := range strings.Split(b.String(), "\n") {
 		rest, ok := strings.CutPrefix(line, name+"{")
@@ -157,7 +157,7 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
 	Eventually(t, "peers are known", func() error {
-		if n := m.Server.Workloads(); n < 5 {
+		if n := m.Waypoint.WorkloadCount(); n < 5 {
 			return fmt.Errorf("%d workloads", n)
 		}
 		return nil
@@ -304,7 +304,7 @@ spec:
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("the other service has lost its metric")
 	}
-	for _, p := range censusProblems(m.Server.Report()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
 		t.Error(p)
 	}
 }

@@ -52,7 +52,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	sent := map[string]*security.Authorization{}
 	for end := time.Now().Add(30 * time.Second); len(sent) < len(policies) &&
 		time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		for _, p := range i.discovery.Env().Policies(nil) {
+		for _, p := range i.discoveryServer.Env().Policies(nil) {
 			sent[p.Authorization.GetName()] = p.Authorization
 		}
 	}
@@ -75,7 +75,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, q := range sampleConnections() {
-			r, err := q.Request(pathnorm.None)
+			r, err := q.ToAuthzRequest(pathnorm.None)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -101,7 +101,7 @@ func sampleConnections() []query.Query {
 		for _, port := range []uint16{80, 8080} {
 			for _, ip := range []string{"10.1.2.3", "192.0.2.7"} {
 				out = append(out, query.Query{
-					TCP: true, Source: source, Port: port, SourceIP: netip.MustParseAddr(ip),
+					TCP: true, ClientIdentity: source, Port: port, SourceIP: netip.MustParseAddr(ip),
 					DestinationIP: netip.MustParseAddr("10.9.9.9"),
 				})
 			}
@@ -189,7 +189,7 @@ func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 
 func connectionMatches(m *security.Match, q *query.Query) bool {
 	var namespace, account string
-	if parts := strings.Split(q.Source, "/"); len(parts) == 5 {
+	if parts := strings.Split(q.ClientIdentity, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
 	}
 	empty := true
@@ -204,10 +204,12 @@ func connectionMatches(m *security.Match, q *query.Query) bool {
 			return netip.PrefixFrom(base, int(a.GetLength())).Masked().Contains(ip)
 		}
 	}
-	principal := func(s *security.StringMatch) bool { return q.Source != "" && stringMatches(s, q.Source) }
+	principal := func(s *security.StringMatch) bool {
+		return q.ClientIdentity != "" && stringMatches(s, q.ClientIdentity)
+	}
 	inNamespace := func(s *security.StringMatch) bool { return stringMatches(s, namespace) }
 	isAccount := func(s *security.ServiceAccountMatch) bool {
-		return q.Source != "" && s.GetNamespace() == namespace && s.GetServiceAccount() == account
+		return q.ClientIdentity != "" && s.GetNamespace() == namespace && s.GetServiceAccount() == account
 	}
 	port := uint32(q.Port)
 	add(len(m.GetPrincipals()), len(m.GetNotPrincipals()), slices.ContainsFunc(m.GetPrincipals(), principal),

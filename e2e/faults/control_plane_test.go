@@ -16,23 +16,23 @@ import (
 )
 
 func init() {
-	maps.Copy(parties, map[string]party{
-		"istiod": {scenarios: map[string]scenario{
+	maps.Copy(faultyPeers, map[string]faultyPeer{
+		"istiod": {scenarios: map[string]faultScenario{
 			"configuration":       runConfigPushScenario,
-			"first configuration": startupScenario(envOptions{}, func(s *testEnv) *faultRelay { return s.istiodRelay }),
+			"first configuration": startupFaultScenario(meshOptions{}, func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
-		"CA": {envOptions: shortLivedCertOptions, scenarios: map[string]scenario{
+		"CA": {meshOptions: shortLivedCertOptions, scenarios: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
-			"first certificate": startupScenario(shortLivedCertOptions,
-				func(s *testEnv) *faultRelay { return s.caRelay }),
+			"first certificate": startupFaultScenario(shortLivedCertOptions,
+				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
 		}},
-		"JWKS": {scenarios: map[string]scenario{"first keys": runFirstJWKSFetchScenario}},
+		"JWKS": {scenarios: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
 
 // faultDuration is the minimum duration of a fault in istiod or its CA. The
 // waypoint retries more than once in that time.
-const faultDuration = 2 * time.Second
+const controlPlaneFaultDuration = 2 * time.Second
 
 // keepaliveDetectionTime is how long the waypoint takes to detect an
 // unresponsive istiod. It sends a keepalive after 30 s and waits 10 s for the
@@ -45,7 +45,7 @@ const certRenewalTime = 4 * time.Second
 
 // shortLivedCertOptions configures a waypoint whose certificates expire within
 // seconds. It uses ECDSA keys, which are cheap to generate.
-var shortLivedCertOptions = envOptions{useCA: true, env: []string{
+var shortLivedCertOptions = meshOptions{useCA: true, env: []string{
 	"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
 }}
 
@@ -56,13 +56,13 @@ var shortLivedCertOptions = envOptions{useCA: true, env: []string{
 //
 // The silence fault simulates a host that has disappeared, which only
 // keepalives can detect.
-func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
+func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	s := startEnv(t, envOptions{pods: []string{"pod", "neighbour"}})
+	s := startFaultTestMesh(t, meshOptions{pods: []string{"pod", "neighbour"}})
 	without, with := s.endpointResources("pod")
-	_, err := s.control.Push([]*discoveryv3.Resource{without})
+	_, err := s.controlPlane.Push([]*discoveryv3.Resource{without})
 	testutil.NoError(t, err)
-	for began := time.Now(); sendRequest(s.clients, "pod", "/",
+	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
 		recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryTimeout {
 			t.Fatal("a service without a pod goes on answering")
@@ -71,27 +71,27 @@ func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	applyTimeout := recoveryTimeout
 	switch fault {
 	case faultRefused:
-		testutil.NoError(t, s.istiodRelay.startFault(fault, onConnect))
-		s.control.Put(with)
+		testutil.NoError(t, s.istiodRelay.startFault(fault, faultOnConnect))
+		s.controlPlane.Put(with)
 	case faultSilence:
 		s.istiodRelay.blackholeConns()
-		_, err = s.control.Push([]*discoveryv3.Resource{with})
+		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 		applyTimeout = keepaliveDetectionTime + recoveryTimeout
 	default:
-		testutil.NoError(t, s.istiodRelay.startFault(fault, onNextData))
-		_, err = s.control.Push([]*discoveryv3.Resource{with})
+		testutil.NoError(t, s.istiodRelay.startFault(fault, faultOnNextData))
+		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 	}
-	o := worstOutcome(s.clients, "neighbour", faultDuration)
+	o := worstOutcome(s.clientPool, "neighbour", controlPlaneFaultDuration)
 	testutil.NoError(t, s.istiodRelay.endFault())
-	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clients, "pod"))
+	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clientPool, "pod"))
 	return o
 }
 
 // endpointResources returns two versions of the endpoint resource for the
 // service of pod: one without endpoints and one with the pod.
-func (s *testEnv) endpointResources(pod string) (without, with *discoveryv3.Resource) {
+func (s *faultTestMesh) endpointResources(pod string) (without, with *discoveryv3.Resource) {
 	s.t.Helper()
 	for _, o := range s.resources.Endpoints {
 		name, _ := o["cluster_name"].(string)
@@ -114,24 +114,24 @@ func (s *testEnv) endpointResources(pod string) (without, with *discoveryv3.Reso
 // the waypoint's certificate is due for renewal. New clients must be served
 // with the old certificate, and must see a new certificate soon after the fault
 // ends.
-func runCertRenewalScenario(t *testing.T, s *testEnv, fault string) outcome {
+func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	serial := func() (string, outcome) {
-		c := s.newClient("client", s.address)
+	serial := func() (string, clientOutcome) {
+		c := s.newClient("client", s.waypointAddr)
 		defer c.Close()
 		o := sendRequest(c, "neighbour", "/", clientTimeout)
-		if c.Certificate() == nil {
+		if c.PeerCertificate() == nil {
 			return "", o
 		}
-		return c.Certificate().SerialNumber.String(), o
+		return c.PeerCertificate().SerialNumber.String(), o
 	}
-	when := onNextData
+	when := faultOnNextData
 	if fault == faultRefused || fault == faultSilence {
-		when = onConnect
+		when = faultOnConnect
 	}
 	testutil.NoError(t, s.caRelay.startFault(fault, when))
-	last, all := "", outcome{}
-	for began := time.Now(); time.Since(began) < certRenewalTime+faultDuration/2; time.Sleep(100 * time.Millisecond) {
+	last, all := "", clientOutcome{}
+	for began := time.Now(); time.Since(began) < certRenewalTime+controlPlaneFaultDuration/2; time.Sleep(100 * time.Millisecond) {
 		now, o := serial()
 		if o.result != "200" || o.elapsed > all.elapsed {
 			all = o
@@ -153,35 +153,35 @@ func runCertRenewalScenario(t *testing.T, s *testEnv, fault string) outcome {
 // startupScenario returns a scenario that starts a new waypoint while the relay
 // chosen by selectRelay has a fault. The elapsed time of the outcome is
 // measured from the end of the fault.
-func startupScenario(o envOptions, selectRelay func(*testEnv) *faultRelay) scenario {
-	return func(t *testing.T, _ *testEnv, fault string) outcome {
+func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *faultRelay) faultScenario {
+	return func(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		o := o // copy for this run
 		var faultEnd time.Time
 		o.pods = []string{"neighbour"}
-		o.beforeStart = func(s *testEnv) {
-			r, when := selectRelay(s), onNextData
+		o.beforeStart = func(s *faultTestMesh) {
+			r, when := selectRelay(s), faultOnNextData
 			if fault == faultRefused || fault == faultSilence {
-				when = onConnect
+				when = faultOnConnect
 			}
 			testutil.NoError(t, r.startFault(fault, when))
-			faultEnd = time.Now().Add(faultDuration)
-			time.AfterFunc(faultDuration, func() {
+			faultEnd = time.Now().Add(controlPlaneFaultDuration)
+			time.AfterFunc(controlPlaneFaultDuration, func() {
 				if err := r.endFault(); err != nil {
 					t.Error(err)
 				}
 			})
 		}
-		fresh := startEnv(t, o)
-		result := sendRequest(fresh.clients, "neighbour", "/", clientTimeout).result
-		return outcome{result, max(time.Since(faultEnd), 0)}
+		fresh := startFaultTestMesh(t, o)
+		result := sendRequest(fresh.clientPool, "neighbour", "/", clientTimeout).result
+		return clientOutcome{result, max(time.Since(faultEnd), 0)}
 	}
 }
 
 // runFirstJWKSFetchScenario injects a fault into the JWKS endpoint before the
 // waypoint has fetched any keys.
-func runFirstJWKSFetchScenario(t *testing.T, _ *testEnv, fault string) outcome {
+func runFirstJWKSFetchScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	fresh := startEnv(t, envOptions{pods: []string{"tokens", "keys"}})
-	return podFaultScenario("keys", "tokens", "/", onNextData)(t, fresh, fault)
+	fresh := startFaultTestMesh(t, meshOptions{pods: []string{"tokens", "keys"}})
+	return podFaultScenario("keys", "tokens", "/", faultOnNextData)(t, fresh, fault)
 }

@@ -25,7 +25,7 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	limitedBinary := filepath.Join(t.TempDir(), "waypoint")
 	testutil.NoError(t,
 		os.WriteFile(limitedBinary, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
-	network := portalloc.Network(t)
+	network := portalloc.ClaimLoopbackNetwork(t)
 	proxy := startWaypoint(t, limitedBinary, network, nil)
 
 	var clients []net.Conn
@@ -46,10 +46,10 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	admin := proxy.(interface {
-		Admin(ctx context.Context, method, path string) ([]byte, error)
+		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
 	})
 	for range 10 {
-		if _, err := admin.Admin(ctx, "GET", "/ready"); err != nil {
+		if _, err := admin.AdminRequest(ctx, "GET", "/ready"); err != nil {
 			t.Fatalf("the admin port: %v", err)
 		}
 	}

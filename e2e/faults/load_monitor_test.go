@@ -29,7 +29,7 @@ type delaySample struct {
 
 // hopsPerRequest is the number of scheduling delays in one request: the client,
 // the waypoint and the pod, in both directions.
-const hopsPerRequest = 6
+const schedulingDelaysPerRequest = 6
 
 // start begins to measure delays by sending a byte to an echo server and back
 // until the test ends.
@@ -40,7 +40,7 @@ func (m *loadMonitor) start(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for b := make([]byte, 1); ; m.pause() {
+		for b := make([]byte, 1); ; m.sleepAndRecordDelay() {
 			began := time.Now()
 			if _, err := c.Write(b); err != nil {
 				return // the test has ended
@@ -49,7 +49,7 @@ func (m *loadMonitor) start(t *testing.T) {
 				return // the test has ended
 			}
 			m.mu.Lock()
-			m.delays = append(m.delays, delaySample{time.Now(), hopsPerRequest * time.Since(began)})
+			m.delays = append(m.delays, delaySample{time.Now(), schedulingDelaysPerRequest * time.Since(began)})
 			m.mu.Unlock()
 		}
 	}()
@@ -62,7 +62,7 @@ const probeInterval = 20 * time.Millisecond
 // pause sleeps for probeInterval and records by how much it overslept. The
 // monitor spends nearly all of its time here, so this is where a stall of the
 // process shows up.
-func (m *loadMonitor) pause() {
+func (m *loadMonitor) sleepAndRecordDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()
 	m.mu.Unlock()

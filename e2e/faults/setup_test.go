@@ -20,10 +20,10 @@ func startWaypoint(t *testing.T, binary, network string, stdout *os.File) proxyp
 	testutil.NoError(t, err)
 	id, err := ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
-	proxy, err := proxyproc.Waypoint(binary).Start(t.Context(), proxyproc.Setup{
+	proxy, err := proxyproc.Waypoint(binary).Start(t.Context(), proxyproc.ProxySetup{
 		Config: testmesh.Config{
-			Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
-			Pod: netip.MustParseAddr(network + ".2"), Port: testmesh.HTTP,
+			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+			PodIP: netip.MustParseAddr(network + ".2"), PortProtocol: testmesh.HTTP,
 		},
 		Identity: id, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr(network + ".1"), Stdout: stdout,
 		LogLevel: "debug",

@@ -39,7 +39,7 @@ func TestSoak(t *testing.T) {
 		"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp",
 	}
 	o.env = append(slices.Clone(o.env), "GOWAYPOINT_MAX_CONNECTION_AGE=4s")
-	s := startEnv(t, o)
+	s := startFaultTestMesh(t, o)
 	testutil.NoError(t, s.warmUp())
 
 	pushing := make(chan struct{})
@@ -53,7 +53,7 @@ func TestSoak(t *testing.T) {
 				return
 			case <-time.After(time.Second):
 			}
-			if _, err := s.control.Push(s.pushResources(t, pushes)); err != nil {
+			if _, err := s.controlPlane.Push(s.resourcesForPush(t, pushes)); err != nil {
 				t.Error(err)
 				return
 			}
@@ -65,11 +65,11 @@ func TestSoak(t *testing.T) {
 	for began, i := time.Now(), 0; time.Since(began) < length; i++ {
 		requests += s.runLoadCycle(t, allFaults[i%len(allFaults)])
 		time.Sleep(2 * time.Second) // idle tunnels release goroutines within 2 s
-		h, err := s.measureUsage()
+		h, err := s.measureResourceUsage()
 		testutil.NoError(t, err)
 		samples = append(samples, h)
 		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines,
-			h.descriptors, h.memory>>10)
+			h.fileDescriptors, h.memoryBytes>>10)
 	}
 	close(stop)
 	<-pushing
@@ -81,10 +81,10 @@ func TestSoak(t *testing.T) {
 		value     func(resourceUsage) float64
 	}{
 		{"goroutines", 8, func(h resourceUsage) float64 { return float64(h.goroutines) }},
-		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.descriptors) }},
-		{"bytes in use", 2 * maxMemoryGrowth, func(h resourceUsage) float64 { return float64(h.memory) }},
+		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.fileDescriptors) }},
+		{"bytes in use", 2 * maxMemoryGrowth, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
-		if n := estimateGrowth(samples, metric.value); n > metric.maxGrowth {
+		if n := estimateResourceGrowth(samples, metric.value); n > metric.maxGrowth {
 			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
 		}
 	}
@@ -93,11 +93,11 @@ func TestSoak(t *testing.T) {
 // runLoadCycle has eight clients send requests to all services while one pod
 // has the given fault. It returns the number of requests after the clients have
 // disconnected.
-func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
+func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	t.Helper()
-	when := onNextData
+	when := faultOnNextData
 	if fault == faultRefused {
-		when = onConnect
+		when = faultOnConnect
 	}
 	testutil.NoError(t, s.podRelays["bare"].startFault(fault, when))
 	var clients sync.WaitGroup
@@ -105,7 +105,7 @@ func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 	requests := 0
 	for i := range 8 {
 		clients.Go(func() {
-			c := s.newClient(fmt.Sprint("client-", i), s.address)
+			c := s.newClient(fmt.Sprint("client-", i), s.waypointAddr)
 			defer c.Close()
 			for began := time.Now(); time.Since(began) < loadCycleDuration; {
 				for _, service := range []string{
@@ -140,7 +140,7 @@ func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 // pushResources returns the resources of the nth push. The push resends every
 // listener and cluster with changed timeouts, and alternately removes and
 // restores the endpoint of one service.
-func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
+func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
 	without, with := s.endpointResources("pod")
 	out := []*discoveryv3.Resource{with}
@@ -162,7 +162,7 @@ func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
 // estimateGrowth estimates how much value has risen from the first sample to
 // the last. It uses the median slope over all pairs of samples, so that
 // isolated spikes from in-flight work have no effect.
-func estimateGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
+func estimateResourceGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {
 		for j := range i {

@@ -26,10 +26,10 @@ func TestParity(t *testing.T) {
 		t.Run(release.Name, func(t *testing.T) {
 			t.Parallel()
 			all := &caseBatch{corpus: entries, cases: singleObjectCases(t, entries)}
-			raw := &caseBatch{corpus: entries, cases: invalidObjectCases(t, entries), unvalidated: true}
-			mix := &caseBatch{corpus: entries, cases: combinedCases(t, entries, release, 3000)}
+			raw := &caseBatch{corpus: entries, cases: invalidObjectCases(t, entries), skipValidation: true}
+			mix := &caseBatch{corpus: entries, cases: multiObjectCases(t, entries, release, 3000)}
 			responses := istiodResponses(t, release, all.istiodRequest(), raw.istiodRequest(), mix.istiodRequest())
-			listed := newAcceptanceDiffs(release)
+			listed := newValidationDifferences(release)
 			t.Run("refused", func(t *testing.T) { checkRejections(t, release, all, responses[0], listed) })
 			t.Run("alone", func(t *testing.T) { compareChains(t, release, all, responses[0], listed) })
 			t.Run("not validated", func(t *testing.T) { compareChains(t, release, raw, responses[1], listed) })
@@ -47,7 +47,7 @@ var recordFlag = flag.Bool("record", false, "ask the older lines of Istio anew")
 func istiodResponses(t *testing.T, release Release, requests ...*builder.Request) []*builder.Response {
 	t.Helper()
 	if release.modfile == "" || *recordFlag {
-		responses, err := release.Run(t.Context(), requests...)
+		responses, err := release.RunIstiod(t.Context(), requests...)
 		if err == nil && release.modfile != "" {
 			err = release.SaveRecording(requests, responses)
 		}
@@ -82,15 +82,15 @@ func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 		in, at := all[:1], waypointChains[:1]
 		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines",
 			"targets", "structure", "invalid"},
-			func(s string) bool { return e.Topic == s || strings.HasSuffix(e.Topic, "-"+s) }) {
+			func(s string) bool { return e.FileBaseName == s || strings.HasSuffix(e.FileBaseName, "-"+s) }) {
 			in = all
 		}
-		if strings.HasSuffix(e.Topic, "targets") {
+		if strings.HasSuffix(e.FileBaseName, "targets") {
 			at = waypointChains
 		}
 		for _, m := range in {
 			for _, p := range at {
-				out = append(out, TestCase{Entries: []int{i}, Mesh: m, Chain: p})
+				out = append(out, TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: p})
 			}
 		}
 	}
@@ -98,7 +98,9 @@ func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 }
 
 // isInvalid reports whether e is an object that every Istio release rejects.
-func isInvalid(e *CorpusEntry) bool { return strings.HasSuffix(e.Topic, "invalid") }
+func isRejectedByAllReleases(e *CorpusEntry) bool {
+	return strings.HasSuffix(e.FileBaseName, "invalid")
+}
 
 // invalidObjectCases returns test cases for the objects that at least one
 // release rejects.
@@ -106,8 +108,8 @@ func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
 	for i, e := range entries {
-		if isInvalid(e) || e.Topic == "lines" {
-			out = append(out, TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]})
+		if isRejectedByAllReleases(e) || e.FileBaseName == "lines" {
+			out = append(out, TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: waypointChains[0]})
 		}
 	}
 	return out
@@ -115,17 +117,17 @@ func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 
 // combinedCases returns n test cases, each with a few random objects that
 // authz/istio accepts for release.
-func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
+func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
 	var policies, custom, tokens []int
 	one := &caseBatch{corpus: entries}
 	for i, e := range entries {
-		if isInvalid(e) {
+		if isRejectedByAllReleases(e) {
 			continue
 		}
-		if slices.ContainsFunc(all, func(m *Mesh) bool {
-			_, err := one.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]},
+		if slices.ContainsFunc(all, func(m *MeshSettings) bool {
+			_, err := one.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: m, Chain: waypointChains[0]},
 				release.Version)
 			return err != nil
 		}) {
@@ -134,7 +136,7 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 		switch {
 		case e.Kind == "RequestAuthentication":
 			tokens = append(tokens, i)
-		case e.Topic == "custom":
+		case e.FileBaseName == "custom":
 			custom = append(custom, i)
 		default:
 			policies = append(policies, i)
@@ -156,15 +158,15 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 			chosen[from[random.IntN(len(from))]] = true
 		}
 		q := TestCase{
-			Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleProviders: random.IntN(2) == 0,
+			Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleAuthzProviders: random.IntN(2) == 0,
 		}
 		if random.IntN(4) == 0 {
 			q.Chain = waypointChains[random.IntN(len(waypointChains))]
 		}
 		for i := range chosen {
-			q.Entries = append(q.Entries, i)
+			q.CorpusIndexes = append(q.CorpusIndexes, i)
 		}
-		slices.Sort(q.Entries)
+		slices.Sort(q.CorpusIndexes)
 		out = append(out, q)
 	}
 	return out
@@ -172,23 +174,23 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 
 // checkRejections verifies that istiod rejects exactly the expected objects. It
 // adds those that authz/istio nevertheless accepts to listed.
-func checkRejections(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
+func checkRejections(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences) {
 	t.Helper()
 	accepted := 0
 	for i, e := range q.corpus {
 		reason, rejected := response.Refused[i]
 		switch {
-		case !rejected && isInvalid(e):
+		case !rejected && isRejectedByAllReleases(e):
 			t.Errorf("%s is taken by istiod, and should not be", e)
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
-		case rejected && !isInvalid(e) && e.Topic != "lines" && (release.modfile == "" || !usesNewFeature(e)):
+		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" && (release.modfile == "" || !usesNewFeature(e)):
 			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]},
+		if _, err := q.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]},
 			release.Version); err == nil {
 			listed.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
@@ -213,28 +215,28 @@ func usesNewFeature(e *CorpusEntry) bool {
 // compareChains compares the filters for the test cases whose objects istiod
 // accepts. If authz/istio returns an error for such a case, the error is added
 // to listed, or fails the test if listed is nil.
-func compareChains(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
+func compareChains(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
 	for i := range q.cases {
 		c := &q.cases[i]
-		if slices.ContainsFunc(c.Entries, func(e int) bool { return response.Refused[e] != "" }) {
+		if slices.ContainsFunc(c.CorpusIndexes, func(e int) bool { return response.Refused[e] != "" }) {
 			continue
 		}
-		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.unvalidated {
+		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.skipValidation {
 			listed.add("istiod dies of it, if it gets past its validation",
 				strings.Join(q.objectNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
-			t.Errorf("istiod dies: %s: %s", panicMsg, q.describe(c))
+			t.Errorf("istiod dies: %s: %s", panicMsg, q.describeCase(c))
 			continue
 		}
-		ours, err := q.buildWithAuthz(c, release.Version)
+		ours, err := q.buildFilterChain(c, release.Version)
 		if err != nil && listed != nil {
 			listed.add("an error of ours, though istiod takes it", strings.Join(q.objectNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
-			t.Errorf("%s: %v", q.describe(c), err)
+			t.Errorf("%s: %v", q.describeCase(c), err)
 			continue
 		}
 		compared++
@@ -243,15 +245,15 @@ func compareChains(t *testing.T, release Release, q *caseBatch, response *builde
 			istiod, ours []builder.Filter
 		}{{"HTTP", response.Chains[i].HTTP, ours.HTTP}, {"TCP", response.Chains[i].TCP, ours.TCP}} {
 			filters += len(chain.istiod)
-			diff, err := diffChains(chain.istiod, chain.ours)
+			diff, err := diffFilterChains(chain.istiod, chain.ours)
 			if err != nil {
-				t.Fatalf("%s: %v", q.describe(c), err)
+				t.Fatalf("%s: %v", q.describeCase(c), err)
 			}
 			if diff == "" {
 				continue
 			}
 			if found++; found <= 10 {
-				t.Errorf("istiod %s, %s chain, %s\n%s", release.Name, chain.name, q.describe(c), diff)
+				t.Errorf("istiod %s, %s chain, %s\n%s", release.Name, chain.name, q.describeCase(c), diff)
 			}
 		}
 	}

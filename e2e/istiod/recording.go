@@ -17,7 +17,7 @@ import (
 // A Recording holds the responses of an older Istio release. The code of such a
 // release no longer changes, so it needs to run only when the test cases
 // change.
-type Recording struct {
+type ResponseRecording struct {
 	// Istio is the version of istio.io/istio that produced the responses.
 	Istio     string
 	Requests  []*builder.Request
@@ -50,7 +50,7 @@ func (l Release) pinnedVersion() (string, error) {
 // LoadRecording reads the recorded responses of the release. It returns an
 // error if the recording is missing or is from a different Istio version than
 // the release's modfile requires.
-func (l Release) LoadRecording() (*Recording, error) {
+func (l Release) LoadRecording() (*ResponseRecording, error) {
 	file, err := os.Open(l.recordingPath())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStaleRecording, err)
@@ -60,7 +60,7 @@ func (l Release) LoadRecording() (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{}
+	r := &ResponseRecording{}
 	if err := json.NewDecoder(plain).Decode(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
@@ -84,7 +84,7 @@ func (l Release) SaveRecording(requests []*builder.Request, responses []*builder
 	if err != nil {
 		return err
 	}
-	err = json.NewEncoder(packed).Encode(Recording{Istio: version, Requests: requests, Responses: responses})
+	err = json.NewEncoder(packed).Encode(ResponseRecording{Istio: version, Requests: requests, Responses: responses})
 	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(l.recordingPath()), 0o750)); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (l Release) SaveRecording(requests []*builder.Request, responses []*builder
 
 // ResponseFor returns the recorded response to request, or an error if that
 // request was not recorded.
-func (r *Recording) ResponseFor(request *builder.Request) (*builder.Response, error) {
+func (r *ResponseRecording) ResponseFor(request *builder.Request) (*builder.Response, error) {
 	for i, recorded := range r.Requests {
 		if reflect.DeepEqual(recorded, request) {
 			return r.Responses[i], nil

@@ -36,7 +36,7 @@ var Releases = []Release{
 // Run evaluates requests in one batch with the release's istiod code. For an
 // older release, it must first build a binary, which takes minutes, so tests
 // normally use [Release.LoadRecording] instead.
-func (l Release) Run(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
+func (l Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
 	if l.modfile == "" {
 		return builder.BuildAll(requests)
 	}

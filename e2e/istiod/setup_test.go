@@ -15,14 +15,14 @@ import (
 
 // testMeshes returns the meshes in which the corpus is translated. The first
 // has Istio's default settings.
-func testMeshes(t testing.TB) []*Mesh {
+func testMeshes(t testing.TB) []*MeshSettings {
 	t.Helper()
 	raw, err := os.ReadFile("testdata/mesh.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out []*Mesh
-	for _, m := range []Mesh{
+	var out []*MeshSettings
+	for _, m := range []MeshSettings{
 		{Name: "default"},
 		{Name: "renamed", TrustDomain: "new-td", TrustDomainAliases: []string{"old-td"}},
 		{Name: "aliases", TrustDomainAliases: []string{"old-td", "*-td", "example.org"}},
@@ -32,7 +32,7 @@ func testMeshes(t testing.TB) []*Mesh {
 		if m.RootNamespace != "" {
 			providers = ""
 		}
-		complete, err := newMesh(m, providers)
+		complete, err := newMeshSettings(m, providers)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,37 +116,37 @@ func loadCorpus(t testing.TB) []*CorpusEntry {
 
 // acceptanceDiffs collects the objects that only one of istiod and authz/istio
 // accepts, with the reason, grouped under titles.
-type acceptanceDiffs struct {
-	file  string
-	found map[string]map[string]string
+type validationDifferences struct {
+	file           string
+	reasonsByTitle map[string]map[string]string
 }
 
-func newAcceptanceDiffs(release Release) *acceptanceDiffs {
-	return &acceptanceDiffs{
-		file: filepath.Join("testdata", "differences", release.Name+".txt"), found: map[string]map[string]string{},
+func newValidationDifferences(release Release) *validationDifferences {
+	return &validationDifferences{
+		file: filepath.Join("testdata", "differences", release.Name+".txt"), reasonsByTitle: map[string]map[string]string{},
 	}
 }
 
-func (d *acceptanceDiffs) add(title, object, reason string) {
-	if d.found[title] == nil {
-		d.found[title] = map[string]string{}
+func (d *validationDifferences) add(title, object, reason string) {
+	if d.reasonsByTitle[title] == nil {
+		d.reasonsByTitle[title] = map[string]string{}
 	}
 	reason = strings.Join(strings.Fields(reason), " ")
 	if len(reason) > 200 {
 		reason = strings.ToValidUTF8(reason[:200], "") + "…"
 	}
-	d.found[title][object] = reason
+	d.reasonsByTitle[title][object] = reason
 }
 
 // checkGolden compares the collected differences with the golden file. With
 // -update, it rewrites the file first.
-func (d *acceptanceDiffs) checkGolden(t *testing.T) {
+func (d *validationDifferences) checkGolden(t *testing.T) {
 	t.Helper()
 	var b strings.Builder
-	for _, title := range slices.Sorted(maps.Keys(d.found)) {
+	for _, title := range slices.Sorted(maps.Keys(d.reasonsByTitle)) {
 		b.WriteString("-- " + title + " --\n")
-		for _, object := range slices.Sorted(maps.Keys(d.found[title])) {
-			b.WriteString(object + ": " + d.found[title][object] + "\n")
+		for _, object := range slices.Sorted(maps.Keys(d.reasonsByTitle[title])) {
+			b.WriteString(object + ": " + d.reasonsByTitle[title][object] + "\n")
 		}
 	}
 	if *update {

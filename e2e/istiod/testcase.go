@@ -17,7 +17,7 @@ import (
 )
 
 // A Mesh holds the mesh-wide settings under which policies are translated.
-type Mesh struct {
+type MeshSettings struct {
 	Name string
 	// RootNamespace, TrustDomain and TrustDomainAliases have Istio's default
 	// values if they are empty.
@@ -30,7 +30,7 @@ type Mesh struct {
 
 // newMesh returns a copy of m with its MeshConfig filled in. providers holds
 // the extension providers as YAML, and may be empty.
-func newMesh(m Mesh, providers string) (*Mesh, error) {
+func newMeshSettings(m MeshSettings, providers string) (*MeshSettings, error) {
 	fields := map[string]any{}
 	if m.RootNamespace != "" {
 		fields["rootNamespace"] = m.RootNamespace
@@ -69,29 +69,29 @@ type WaypointChain struct {
 type TestCase struct {
 	// Entries holds the corpus indexes of the objects in the cluster, oldest
 	// first.
-	Entries []int
-	Mesh    *Mesh
-	Chain   *WaypointChain
+	CorpusIndexes []int
+	Mesh          *MeshSettings
+	Chain         *WaypointChain
 	// MultipleProviders is the feature flag
 	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
-	MultipleProviders bool
+	MultipleAuthzProviders bool
 }
 
 // A caseBatch is a list of test cases that are sent to istiod in one request.
 type caseBatch struct {
-	corpus      []*CorpusEntry
-	cases       []TestCase
-	unvalidated bool
+	corpus         []*CorpusEntry
+	cases          []TestCase
+	skipValidation bool
 }
 
 func (q *caseBatch) istiodRequest() *builder.Request {
-	out := &builder.Request{Unvalidated: q.unvalidated}
+	out := &builder.Request{Unvalidated: q.skipValidation}
 	for _, e := range q.corpus {
 		out.Objects = append(out.Objects, e.YAML)
 	}
 	for _, c := range q.cases {
 		out.Cases = append(out.Cases, builder.Case{
-			Objects: c.Entries, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleProviders,
+			Objects: c.CorpusIndexes, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
 			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
 		})
 	}
@@ -104,7 +104,7 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
 		Version: v, RootNamespace: q.Mesh.RootNamespace,
 		Gateway:   istio.Object{Namespace: q.Chain.Gateway.Namespace, Name: q.Chain.Gateway.Name},
-		Providers: q.Mesh.providers, MultipleProviders: q.MultipleProviders, Hosts: map[string][]string{},
+		Providers: q.Mesh.providers, MultipleProviders: q.MultipleAuthzProviders, Hosts: map[string][]string{},
 		JWKS: fetchJWKS,
 	}
 	if q.Mesh.TrustDomain != "" || len(q.Mesh.TrustDomainAliases) > 0 {
@@ -143,10 +143,10 @@ func fetchJWKS(uri string) (string, error) {
 
 // buildWithAuthz returns the filters that package istio generates for the test
 // case c and version v.
-func (q *caseBatch) buildWithAuthz(c *TestCase, v istio.Version) (builder.Chain, error) {
+func (q *caseBatch) buildFilterChain(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
-	for _, i := range c.Entries {
+	for _, i := range c.CorpusIndexes {
 		e := q.corpus[i]
 		if e.SpecErr != nil {
 			return builder.Chain{}, e.SpecErr
@@ -158,7 +158,7 @@ func (q *caseBatch) buildWithAuthz(c *TestCase, v istio.Version) (builder.Chain,
 		}
 	}
 	t := c.istioTarget(v)
-	t.Unvalidated = q.unvalidated
+	t.Unvalidated = q.skipValidation
 	rules, err := istio.Compile(policies, t)
 	if err != nil {
 		return builder.Chain{}, err
@@ -196,7 +196,7 @@ func marshalFilter(name string, config *anypb.Any) builder.Filter {
 // objectNames returns the names of the objects in the test case c.
 func (q *caseBatch) objectNames(c *TestCase) []string {
 	var out []string
-	for _, i := range c.Entries {
+	for _, i := range c.CorpusIndexes {
 		out = append(out, q.corpus[i].String())
 	}
 	return out
@@ -204,11 +204,11 @@ func (q *caseBatch) objectNames(c *TestCase) []string {
 
 // describe returns the settings and the objects of the test case c, for failure
 // messages.
-func (q *caseBatch) describe(c *TestCase) string {
+func (q *caseBatch) describeCase(c *TestCase) string {
 	var texts []string
-	for _, i := range c.Entries {
+	for _, i := range c.CorpusIndexes {
 		texts = append(texts, q.corpus[i].YAML)
 	}
-	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleProviders,
+	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleAuthzProviders,
 		strings.Join(texts, "\n---\n"))
 }

@@ -47,8 +47,8 @@ const (
 // is a function that returns the identities that have opened tunnels to the
 // pod.
 type ztunnelRegistry struct {
-	mu    sync.Mutex
-	peers map[string]func() ([]string, error)
+	mu                sync.Mutex
+	peerListerByPodIP map[string]func() ([]string, error)
 }
 
 // A MeshClient opens connections into the mesh on behalf of a pod.
@@ -107,7 +107,7 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 		return nil, err
 	}
 	server := &ztun.Server{
-		IP: ip, Identity: identity, Dial: sandbox.Dial, Directory: &l.directory,
+		IP: ip, Identity: identity, Dial: sandbox.Dial, MeshConfig: &l.ztunnelConfig,
 		ResolveService: func(ctx context.Context, authority string) (string, bool) {
 			pods, port, err := l.resolveServiceAuthority(ctx, authority)
 			return net.JoinHostPort(ip, port), err == nil && slices.Contains(pods, ip)
@@ -124,7 +124,7 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 			return nil, err
 		}
 	}
-	l.ztunnels.put(ip, func() ([]string, error) { return server.Peers(), nil })
+	l.ztunnels.put(ip, func() ([]string, error) { return server.PeerIdentities(), nil })
 	return func() {
 		release()
 		end()
@@ -135,16 +135,16 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.peers == nil {
-		z.peers = map[string]func() ([]string, error){}
+	if z.peerListerByPodIP == nil {
+		z.peerListerByPodIP = map[string]func() ([]string, error){}
 	}
-	z.peers[ip] = peers
+	z.peerListerByPodIP[ip] = peers
 }
 
 func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	delete(z.peers, ip)
+	delete(z.peerListerByPodIP, ip)
 }
 
 // has reports whether the pod at ip has a ztunnel, which means that it is in
@@ -152,14 +152,14 @@ func (z *ztunnelRegistry) remove(ip string) {
 func (z *ztunnelRegistry) has(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.peers[ip] != nil
+	return z.peerListerByPodIP[ip] != nil
 }
 
 // Peers returns the distinct identities that have opened tunnels to the pod at
 // ip.
-func (l *Lab) Peers(ip string) ([]string, error) {
+func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
-	peers := l.ztunnels.peers[ip]
+	peers := l.ztunnels.peerListerByPodIP[ip]
 	l.ztunnels.mu.Unlock()
 	if peers == nil {
 		return nil, fmt.Errorf("no ztunnel serves %s", ip)
@@ -210,12 +210,12 @@ func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint st
 // pod's identity. Like ztunnel, it routes each connection according to istiod's
 // current configuration, either through a waypoint or directly.
 func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
-	sandbox, err := l.Runner.Sandbox(namespace, name)
+	sandbox, err := l.PodRunner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
 	}
 	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
-		return capturedClient{sandbox}, nil
+		return realZtunnelClient{sandbox}, nil
 	}
 	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -225,7 +225,7 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 	if err != nil {
 		return nil, err
 	}
-	return routedClient{&ztun.Outbound{Identity: identity, Directory: &l.directory, Dial: sandbox.Dial, Logf: l.logf}},
+	return routedClient{&ztun.Outbound{Identity: identity, MeshConfig: &l.ztunnelConfig, Dial: sandbox.Dial, Logf: l.logf}},
 		nil
 }
 
@@ -254,26 +254,26 @@ func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (Mesh
 func (l *Lab) newMeshClient(
 	ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error),
 ) (MeshClient, error) {
-	sandbox, err := l.Runner.Sandbox(namespace, name)
+	sandbox, err := l.PodRunner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
 	}
 	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
-		return capturedClient{sandbox}, nil // the real ztunnel chooses the next hop
+		return realZtunnelClient{sandbox}, nil // the real ztunnel chooses the next hop
 	}
 	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	return l.newPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
+	return l.newTunnelPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
 }
 
 // ObserverPool returns a pool that connects to a ready pod of the named
 // waypoint Service from the node, with the identity of serviceAccount. Unlike a
 // real ztunnel, the pool exposes the waypoint's certificate and the arrival of
 // a GOAWAY.
-func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
-	return l.newPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
+func (l *Lab) NewWaypointTunnelPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
+	return l.newTunnelPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint),
 		func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -283,7 +283,7 @@ func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypo
 // firstEndpointResolver returns a function that looks up the IP of a service's
 // first ready pod.
 func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Context) (string, error) {
-	return cacheAddress(func(ctx context.Context) (string, error) {
+	return cacheResolvedAddress(func(ctx context.Context) (string, error) {
 		ips, err := l.Endpoints(ctx, namespace, service)
 		if err != nil {
 			return "", err
@@ -298,7 +298,7 @@ func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Cont
 // cacheAddress returns a function that caches the result of resolve for 50 ms.
 // Tests open hundreds of tunnels per second, which would otherwise overload the
 // API server. A real ztunnel's view of the endpoints is about as stale.
-func cacheAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
+func cacheResolvedAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
 	var mu sync.Mutex
 	var address string
 	var resolvedAt time.Time
@@ -316,7 +316,7 @@ func cacheAddress(resolve func(context.Context) (string, error)) func(context.Co
 	}
 }
 
-func (l *Lab) newPool(
+func (l *Lab) newTunnelPool(
 	ctx context.Context, namespace, serviceAccount, peer string, address func(context.Context) (string, error),
 	dial func(context.Context, string) (net.Conn, error),
 ) (*ztun.Pool, error) {
@@ -325,8 +325,8 @@ func (l *Lab) newPool(
 		return nil, err
 	}
 	return &ztun.Pool{
-		Identity: identity, Peer: peer, Dial: dial,
-		Address: func(ctx context.Context) (string, error) {
+		Identity: identity, PeerIdentity: peer, Dial: dial,
+		ResolveNextHop: func(ctx context.Context) (string, error) {
 			ip, err := address(ctx)
 			return net.JoinHostPort(ip, strconv.Itoa(ztun.HBONEPort)), err
 		},
@@ -383,7 +383,7 @@ func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (
 
 // WaitReady waits up to limit until exactly n pods match selector and all of
 // them are ready. It returns those pods.
-func (l *Lab) WaitReady(
+func (l *Lab) WaitForReadyPods(
 	ctx context.Context, namespace, selector string, n int, limit time.Duration,
 ) (pods []corev1.Pod, err error) {
 	err = poll(ctx, limit, func() error {

@@ -17,7 +17,7 @@ import (
 // testChartIsAccepted renders the chart with the defaults, with every value
 // set, and with each example. It verifies with a server-side dry run that the
 // API server accepts the result without warnings.
-func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
+func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	every, err := os.ReadFile("../chart/testdata/every.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -65,12 +65,12 @@ spec:
 // traffic between waypoints in nonsensical orders. Meanwhile, a client
 // continuously sends requests that a Service policy or a waypoint policy
 // denies. A command may fail, but no such request may be allowed.
-func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
+func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, strings.ReplaceAll(ordersYAML, "IMAGE", HelloV1Image))
-	if _, err := s.WaitReady(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
+	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
 	}
-	clients, err := s.WaitReady(ctx, "orders", "app=client", 1, 90*time.Second)
+	clients, err := s.WaitForReadyPods(ctx, "orders", "app=client", 1, 90*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,16 +153,16 @@ type denialProber struct {
 	client MeshClient
 	vip    string
 
-	mu           sync.Mutex
-	command      string // the command that is currently running
-	resultCounts map[string]int
-	violations   []string
+	mu             sync.Mutex
+	currentCommand string // the command that is currently running
+	resultCounts   map[string]int
+	violations     []string
 }
 
 func (d *denialProber) setCommand(command string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.command = command
+	d.currentCommand = command
 }
 
 // start sends requests until the returned function is called. That function may
@@ -197,6 +197,6 @@ func (d *denialProber) record(method string, a helloResponse) {
 	d.resultCounts[kind]++
 	if a.err == nil && a.status < 400 && len(d.violations) < 10 {
 		d.violations = append(d.violations,
-			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.command, a))
+			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.currentCommand, a))
 	}
 }

@@ -27,27 +27,27 @@ import (
 // testConfigChangesUnderLoad makes 100 policy and endpoint changes through the
 // API server. Meanwhile it sends requests that are allowed both before and
 // after each change, and none of them may fail.
-func (s *scenario) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
-	load := startLoad(t, s.clientTunnels, s.httpVIP, 2000)
+func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
+	load := startLoad(t, s.waypointClient, s.httpVIP, 2000)
 	kept := make([]*http.Client, 4) // one connection each, open throughout
 	for i := range kept {
-		kept[i] = s.clientTunnels.HTTP(s.httpVIP, true)
+		kept[i] = s.waypointClient.HTTP(s.httpVIP, true)
 		mustSendHello(t, kept[i], http.MethodGet)
 	}
 	t.Cleanup(func() {
-		s.remove(ctx, t, getOnlyPolicy)
+		s.deleteManifests(ctx, t, getOnlyPolicy)
 		s.setPodInService(ctx, t, s.helloPods[1].Name, true)
 	})
 	began := time.Now()
 	for range 25 {
 		s.apply(ctx, t, getOnlyPolicy)
-		s.waitForDecision(t, kept, http.StatusForbidden)
+		s.waitForPolicyChange(t, kept, http.StatusForbidden)
 		s.setPodInService(ctx, t, s.helloPods[1].Name, false)
-		s.waitVersions(t, s.helloPods[0].Labels["version"])
-		s.remove(ctx, t, getOnlyPolicy)
-		s.waitForDecision(t, kept, http.StatusOK)
+		s.waitForBackendVersions(t, s.helloPods[0].Labels["version"])
+		s.deleteManifests(ctx, t, getOnlyPolicy)
+		s.waitForPolicyChange(t, kept, http.StatusOK)
 		s.setPodInService(ctx, t, s.helloPods[1].Name, true)
-		s.waitVersions(t, "v1", "v2")
+		s.waitForBackendVersions(t, "v1", "v2")
 	}
 	t.Logf("100 changes took %v to be made and seen", time.Since(began).Round(time.Millisecond))
 	load.stopAndCheck(t)
@@ -56,9 +56,9 @@ func (s *scenario) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 // waitForDecision waits until a POST on a new tunnel gets status, which shows
 // that a policy change is active. It then verifies that the very next request
 // on each keep-alive connection in kept gets the same status.
-func (s *scenario) waitForDecision(t *testing.T, kept []*http.Client, status int) {
+func (s *meshTest) waitForPolicyChange(t *testing.T, kept []*http.Client, status int) {
 	t.Helper()
-	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, status)
+	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)
 	for _, client := range kept {
 		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
 			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
@@ -68,7 +68,7 @@ func (s *scenario) waitForDecision(t *testing.T, kept []*http.Client, status int
 
 // setPodInService adds pod to the helloworld Service or removes it, by changing
 // a label. The pod keeps running.
-func (s *scenario) setPodInService(ctx context.Context, t *testing.T, pod string, in bool) {
+func (s *meshTest) setPodInService(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
 		map[bool]string{true: "hello", false: "nothing"}[in])
@@ -79,9 +79,9 @@ func (s *scenario) setPodInService(ctx context.Context, t *testing.T, pod string
 }
 
 // waitVersions waits until responses arrive from exactly the versions in want.
-func (s *scenario) waitVersions(t *testing.T, want ...string) {
+func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	t.Helper()
-	client := s.clientTunnels.HTTP(s.httpVIP, true)
+	client := s.waypointClient.HTTP(s.httpVIP, true)
 	defer client.CloseIdleConnections()
 	eventually(t, 30*time.Second, func() error {
 		seen := map[string]bool{}
@@ -101,9 +101,9 @@ func (s *scenario) waitVersions(t *testing.T, want ...string) {
 	})
 }
 
-func (s *scenario) testIstiodOutage(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.clientTunnels, s.httpVIP, lightLoadRate)
+func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
 	s.KillIstiod()
 	restarted := false
 	defer func() {
@@ -117,7 +117,7 @@ func (s *scenario) testIstiodOutage(ctx context.Context, t *testing.T) {
 	if _, err := s.FetchIdentity(ctx, testNamespace, "client"); err == nil {
 		t.Error("istiod has signed a certificate after its death")
 	}
-	if now := s.waitReady(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
+	if now := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
 		t.Errorf("pod %s has replaced %s", now.Name, pod.Name)
 	}
 	restarted = true
@@ -125,40 +125,40 @@ func (s *scenario) testIstiodOutage(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	// Verify that configuration reaches the waypoint again.
-	client := s.clientTunnels.HTTP(s.httpVIP, true)
+	client := s.waypointClient.HTTP(s.httpVIP, true)
 	s.applyForStep(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, client, http.MethodPost, http.StatusForbidden)
-	s.remove(ctx, t, getOnlyPolicy)
+	s.deleteManifests(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, client, http.MethodPost, http.StatusOK)
 	load.stopAndCheck(t)
 	// A real ztunnel backs off for up to 15 s between reconnection attempts.
 	// Until it reconnects, it does not learn of pod changes, so replacing a
 	// waypoint in that time would lose requests.
-	eventually(t, time.Minute, func() error { return s.checkZtunnelsConnected(ctx, s.clientPod, s.otherPod) })
+	eventually(t, time.Minute, func() error { return s.checkZtunnelsConnected(ctx, s.clientPod, s.secondClientPod) })
 }
 
-func (s *scenario) testWaypointCrash(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
-	if err := s.Runner.Kill(testNamespace, pod.Name); err != nil {
+func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	if err := s.PodRunner.Kill(testNamespace, pod.Name); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, func() error {
-		pods, err := s.WaitReady(ctx, testNamespace, waypointPodSelector, 1, 0)
+		pods, err := s.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && restartCount(&pods[0]) != restartCount(&pod)+1 {
 			err = fmt.Errorf("%d restarts, want one more than %d", restartCount(&pods[0]), restartCount(&pod))
 		}
 		return err
 	})
-	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
-func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
-	old := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
-	observer := s.newObserver(ctx, t)
-	load := startLoad(t, s.clientTunnels, s.httpVIP, lightLoadRate)
+func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
+	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	observer := s.newWaypointTunnelPool(ctx, t)
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
 	// These slow requests ensure that a response is in progress when SIGTERM
 	// arrives.
-	slow := startLoadOnPath(t, s.clientTunnels, s.httpVIP, "/hello?wait=3s", 4)
+	slow := startLoadOnPath(t, s.waypointClient, s.httpVIP, "/hello?wait=3s", 4)
 	goneAway := make(chan time.Time, 1)
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -178,11 +178,11 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 		[]byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.waitReplaced(ctx, t, old.Name)
+	s.waitForWaypointReplacement(ctx, t, old.Name)
 	time.Sleep(time.Second)
 	load.stopAndCheck(t)
 	slow.stopAndCheck(t)
-	exit, ok := s.Runner.LastExit(testNamespace, old.Name)
+	exit, ok := s.PodRunner.LastExit(testNamespace, old.Name)
 	if !ok || exit.Code != 0 || exit.SignaledAt.IsZero() {
 		t.Fatalf("the old waypoint ended with %+v (known: %v), want exit code 0 after SIGTERM", exit, ok)
 	}
@@ -203,9 +203,9 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 // newObserver returns a pool that connects to the waypoint independently of the
 // clients' ztunnels. The pool has one connection, which has already served a
 // request.
-func (s *scenario) newObserver(ctx context.Context, t *testing.T) *ztun.Pool {
+func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
 	t.Helper()
-	o, err := s.ObserverPool(ctx, testNamespace, "client", waypointName)
+	o, err := s.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,10 +216,10 @@ func (s *scenario) newObserver(ctx context.Context, t *testing.T) *ztun.Pool {
 	return o
 }
 
-func (s *scenario) testCertificateRotation(ctx context.Context, t *testing.T) {
+func (s *meshTest) testCertificateRotation(ctx context.Context, t *testing.T) {
 	const ttl = 30 * time.Second
-	old := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.clientTunnels, s.httpVIP, lightLoadRate)
+	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRate)
 	s.apply(ctx, t, fmt.Sprintf(`
 apiVersion: networking.istio.io/v1beta1
 kind: ProxyConfig
@@ -231,16 +231,16 @@ spec:
 	// istiod reads ProxyConfig only when it renders the Gateway, so change the
 	// Gateway.
 	s.annotateGateway(ctx, t, "gowaypoint.lab/changed", time.Now().Format(time.RFC3339))
-	s.waitReplaced(ctx, t, old.Name)
-	observer := s.newObserver(ctx, t)
+	s.waitForWaypointReplacement(ctx, t, old.Name)
+	observer := s.newWaypointTunnelPool(ctx, t)
 	seen := map[string]bool{}
 	began := time.Now()
 	for time.Since(began) < 2*ttl {
-		observer.Reset() // force a new handshake
+		observer.RetireConns() // force a new handshake
 		if a := mustSendHello(t, observer.HTTP(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}
-		leaf := observer.Certificate()
+		leaf := observer.PeerCertificate()
 		// istiod backdates to allow for clock skew.
 		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute {
 			t.Fatalf("the certificate is valid for %v", life)
@@ -260,8 +260,8 @@ spec:
 // testAccessLogsHaveNoErrors checks the access logs of all waypoint pods so
 // far. It catches errors that a client did not notice because the request was
 // retried.
-func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
-	files, err := filepath.Glob(s.Runner.LogPath(testNamespace, waypointName+"-*"))
+func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
+	files, err := filepath.Glob(s.PodRunner.LogPath(testNamespace, waypointName+"-*"))
 	// There must be logs of the first pod, its replacement, and the pod with
 	// short-lived certificates.
 	if err != nil || len(files) < 3 {
@@ -280,7 +280,7 @@ func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 				continue
 			}
 			requests++
-			if code, flags := found[1], found[2]; code >= "500" || !hasBenignFlags(code, flags) {
+			if code, flags := found[1], found[2]; code >= "500" || !hasBenignResponseFlags(code, flags) {
 				if errors++; errors <= 5 {
 					t.Errorf("%s: %s", filepath.Base(file), line)
 				}
@@ -300,7 +300,7 @@ func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 //     client did. Envoy logs the same.
 //   - DPE with status 400 is caused by the malformed requests that `waypoint
 //     conformance` sends.
-func hasBenignFlags(code, flags string) bool {
+func hasBenignResponseFlags(code, flags string) bool {
 	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
 		code == "400" && flags == "DPE"
 }

@@ -30,7 +30,7 @@ func (l *Lab) serveDNS(ctx context.Context) error {
 		server := &dns.Server{
 			Addr: nodeIP + ":53", Net: network, Handler: handler, NotifyStartedFunc: func() { started <- nil },
 		}
-		l.background.Go(func() {
+		l.backgroundTasks.Go(func() {
 			if err := server.ListenAndServe(); err != nil {
 				started <- fmt.Errorf("DNS server: %w", err)
 			}
@@ -67,7 +67,7 @@ func (l *Lab) resolveDNSQuery(request *dns.Msg, fromMeshPod bool) *dns.Msg {
 	var addresses []netip.Addr
 	ok := false
 	if fromMeshPod {
-		addresses, ok = l.directory.Lookup(name)
+		addresses, ok = l.ztunnelConfig.LookupHost(name)
 	}
 	if !ok {
 		addresses, ok = l.services.lookup(name)

@@ -62,7 +62,7 @@ var (
 // testGettingStartedGuide runs the commands of
 // docs/getting-started/kubernetes.md in order. If a command has a # comment,
 // its output must contain the text of that comment.
-func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
+func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 // the waypoint from docs/getting-started/kubernetes.md. It skips the commands
 // in guideCommands, which that guide already runs, and returns the number of
 // commands run.
-func (s *scenario) runOtherDocCommands(
+func (s *meshTest) runOtherDocCommands(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
@@ -136,7 +136,7 @@ func (s *scenario) runOtherDocCommands(
 
 // validateManifests has the API server and istiod's webhook validate a page's
 // example manifests without storing them.
-func (s *scenario) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
+func (s *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
 	for _, manifest := range docManifestPattern.FindAllStringSubmatch(page, -1) {
 		if err := os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600); err != nil {
 			t.Fatal(err)
@@ -148,7 +148,7 @@ func (s *scenario) validateManifests(ctx context.Context, t *testing.T, dir, pag
 // checkDocCommand runs a documented command and checks that its output contains
 // want. It returns 1 if the command ran, or logs the reason and returns 0 if
 // the command is skipped.
-func (s *scenario) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
+func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
 	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
 	if reason := skipReason(command); reason != "" {
 		t.Logf("NOT RUN: %s\n\t%s", command, reason)
@@ -215,12 +215,12 @@ func skipReason(command string) string {
 // execDocCommand executes a documented command in dir. It sends a curl request
 // through the lab's mesh client instead, because the client pod has no ztunnel
 // to intercept curl's connections.
-func (s *scenario) execDocCommand(ctx context.Context, dir, command string) (string, error) {
+func (s *meshTest) execDocCommand(ctx context.Context, dir, command string) (string, error) {
 	request := docRequestPattern.FindStringSubmatch(command)
 	if request == nil {
 		return s.Shell(ctx, "cd "+dir+" && "+command)
 	}
-	clients, err := s.WaitReady(ctx, "shop", "app=client", 1, 0)
+	clients, err := s.WaitForReadyPods(ctx, "shop", "app=client", 1, 0)
 	if err != nil {
 		return "", err
 	}

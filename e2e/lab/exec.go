@@ -23,7 +23,7 @@ func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (
 	defer cancel()
 	request := l.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{Command: argv, Stdout: true, Stderr: true}, scheme.ParameterCodec)
-	executor, err := remotecommand.NewWebSocketExecutor(l.config, "GET", request.URL().String())
+	executor, err := remotecommand.NewWebSocketExecutor(l.restConfig, "GET", request.URL().String())
 	if err != nil {
 		return "", err
 	}

@@ -23,7 +23,7 @@ const (
 // skippedKinds lists the kinds of objects from istioctl that the lab does not
 // install. Workloads run as plain processes or not at all, and the API server
 // cannot reach webhooks.
-var skippedKinds = map[string]bool{
+var skippedManifestKinds = map[string]bool{
 	"Deployment": true, "DaemonSet": true, "HorizontalPodAutoscaler": true, "PodDisruptionBudget": true,
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"CustomResourceDefinition": true, // applied earlier, from the same module
@@ -58,7 +58,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": istioSystem},
 	}}}
 	for _, o := range objects {
-		if !skippedKinds[o.GetKind()] {
+		if !skippedManifestKinds[o.GetKind()] {
 			install = append(install, o)
 		}
 	}

@@ -52,20 +52,20 @@ type Options struct {
 
 // A Lab is a running Kubernetes and Istio control plane with one node.
 type Lab struct {
-	Kube   *clientset.Clientset // authenticated as system:masters
-	Runner *runner.Runner
+	Kube      *clientset.Clientset // authenticated as system:masters
+	PodRunner *runner.Runner
 
-	kubernetes     *kubeControlPlane
-	istiod         *process
-	manifests      *manifestClient
-	config         *rest.Config
-	logf           func(string, ...any)
-	stop           context.CancelFunc
-	background     sync.WaitGroup // the pod runner, DNS and the mesh watch
-	ztunnels       ztunnelRegistry
-	captureEnabled bool
-	directory      ztun.Directory
-	services       *serviceCache
+	kubernetes      *kubeControlPlane
+	istiod          *process
+	manifests       *manifestClient
+	restConfig      *rest.Config
+	logf            func(string, ...any)
+	stop            context.CancelFunc
+	backgroundTasks sync.WaitGroup // the pod runner, DNS and the mesh watch
+	ztunnels        ztunnelRegistry
+	captureEnabled  bool
+	ztunnelConfig   ztun.MeshConfigStore
+	services        *serviceCache
 }
 
 // Start calls [StartWith] with default options.
@@ -77,7 +77,7 @@ func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, er
 // be called at most once per process, from a test that [Main] runs. If it
 // returns an error, nothing is left running.
 func StartWith(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
-	tools := os.Getenv(envTools)
+	tools := os.Getenv(envToolsDir)
 	if tools == "" {
 		return nil, errors.New("lab.Start has to run inside lab.Main")
 	}
@@ -106,7 +106,7 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 		return nil, err
 	}
 	config.QPS, config.Burst = 500, 500 // no other client uses the API server
-	l.config = config
+	l.restConfig = config
 	l.Kube, err = clientset.NewForConfig(config)
 	if err == nil {
 		l.manifests, err = newManifestClient(config)
@@ -115,18 +115,18 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 		return nil, err
 	}
 
-	l.Runner = &runner.Runner{
+	l.PodRunner = &runner.Runner{
 		Client: l.Kube, Node: nodeName, Network: network, Dir: filepath.Join(stateDir, "node"), Logf: logf,
-		Images: defaultImages(), Hosts: hostsFileEntries(), Attach: l.enrollPod,
+		Images: defaultImages(), ExtraHostsEntries: hostsFileEntries(), AttachPod: l.enrollPod,
 	}
-	maps.Copy(l.Runner.Images, options.Images)
+	maps.Copy(l.PodRunner.Images, options.Images)
 	if l.services, err = watchServices(running, l.Kube); err != nil {
 		return nil, err
 	}
-	l.directory.Resolve = l.services.resolve
+	l.ztunnelConfig.Resolve = l.services.resolve
 	if l.captureEnabled {
-		l.Runner.Nameserver = podSubnet.Addr()
-		l.Runner.Env = []string{
+		l.PodRunner.Nameserver = podSubnet.Addr()
+		l.PodRunner.Env = []string{
 			"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceCIDR).Addr().Next().String(),
 			"KUBERNETES_SERVICE_PORT=443",
 		}
@@ -134,8 +134,8 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 			return nil, err
 		}
 	}
-	l.background.Go(func() {
-		if err := l.Runner.Run(running); err != nil {
+	l.backgroundTasks.Go(func() {
+		if err := l.PodRunner.Run(running); err != nil {
 			logf("pod runner: %v", err)
 		}
 	})
@@ -147,7 +147,7 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 		return nil, err
 	}
 	step("istiod is up")
-	if err := l.watchMesh(running); err != nil {
+	if err := l.watchZtunnelConfig(running); err != nil {
 		return nil, err
 	}
 	return l, nil
@@ -155,18 +155,18 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 
 // RESTConfig returns a copy of the client configuration for the API server,
 // authenticated as system:masters.
-func (l *Lab) RESTConfig() *rest.Config { return rest.CopyConfig(l.config) }
+func (l *Lab) RESTConfig() *rest.Config { return rest.CopyConfig(l.restConfig) }
 
 // Stop stops the lab. If GOWAYPOINT_LAB_ARTIFACTS is set, it copies the logs to
 // that directory.
 func (l *Lab) Stop() {
 	l.stop()
-	l.background.Wait()
+	l.backgroundTasks.Wait()
 	if l.istiod != nil {
 		l.istiod.stop()
 	}
 	l.kubernetes.stop()
-	if to := os.Getenv(envArtifacts); to != "" {
+	if to := os.Getenv(envArtifactsDir); to != "" {
 		for name, from := range map[string]string{
 			"control-plane": logDir, "pods": filepath.Join(stateDir, "node", "logs"),
 		} {
@@ -200,7 +200,7 @@ func (l *Lab) IstiodLog() string { return l.istiod.logTail() }
 
 // PodLog returns the output of a pod, even if the pod has been deleted.
 func (l *Lab) PodLog(namespace, name string) (string, error) {
-	data, err := os.ReadFile(l.Runner.LogPath(namespace, name))
+	data, err := os.ReadFile(l.PodRunner.LogPath(namespace, name))
 	return string(data), err
 }
 

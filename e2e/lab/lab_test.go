@@ -22,7 +22,7 @@ func TestWaypoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	s := &scenario{Lab: l}
+	s := &meshTest{Lab: l}
 	defer func() {
 		if t.Failed() {
 			s.logDiagnostics(t)
@@ -44,7 +44,7 @@ func TestWaypoint(t *testing.T) {
 			return
 		}
 	}
-	defer s.clientTunnels.Close()
+	defer s.waypointClient.Close()
 	for _, step := range []step{
 		{"istioctl sees the proxy in sync", s.testProxyStatus},
 		{"istioctl shows its configuration", s.testProxyConfigCommands},

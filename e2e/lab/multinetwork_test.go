@@ -45,7 +45,7 @@ spec:
 // pod is reachable only through a gateway, with HBONE nested in HBONE. The step
 // verifies that requests reach the ready pods of both networks, and that policy
 // applies to the client's identity although the remote pod never sees it.
-func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
+func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	restart := func(settings ...string) {
 		s.KillIstiod()
 		if err := s.StartIstiod(ctx, settings...); err != nil {
@@ -61,11 +61,11 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		return strings.Replace(yaml, "serves: hello", "serves: hello, "+networkLabel+": "+remoteNetwork, 1)
 	}
 	s.applyForStep(ctx, t, inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
-	pod := s.waitReady(ctx, t, "version="+remoteNetwork, 1)[0]
+	pod := s.waitForReadyPods(ctx, t, "version="+remoteNetwork, 1)[0]
 	s.applyForStep(ctx, t,
 		strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
 			"serves: hello", "istio.io/dataplane-mode: none", 1))
-	eastWest := s.startEastWestGateway(ctx, t, s.waitReady(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
+	eastWest := s.startEastWestGateway(ctx, t, s.waitForReadyPods(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
 	s.blockWaypointRoute(ctx, t, pod.Status.PodIP)
 
 	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
@@ -76,44 +76,44 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	})].Name
 	s.setPodInService(ctx, t, localV2, false)
 	t.Cleanup(func() { s.setPodInService(ctx, t, localV2, true) })
-	s.waitVersions(t, "v1", "v2") // v2 now runs only in the remote network
+	s.waitForBackendVersions(t, "v1", "v2") // v2 now runs only in the remote network
 	s.setPodInService(ctx, t, localV1, false)
-	s.waitVersions(t, "v2")
+	s.waitForBackendVersions(t, "v2")
 
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
 	s.applyForStep(ctx, t, policy)
-	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
 	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
+	if a := mustSendHello(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
 		a.version != "v2" {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
-	if peers, err := s.Peers(pod.Status.PodIP); err != nil ||
+	if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
 		!slices.Equal(peers, []string{SPIFFE(testNamespace, waypointName)}) {
 		t.Errorf("the pod there saw %q as its peers, want the waypoint alone (%v)", peers, err)
 	}
 
-	if peers := eastWest.Peers(); !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
+	if peers := eastWest.PeerIdentities(); !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
 		t.Errorf("the gateway saw %q as its peers, want the waypoint", peers)
 	}
 
 	s.setPodInService(ctx, t, localV1, true)
-	s.waitVersions(t, "v1", "v2")
+	s.waitForBackendVersions(t, "v1", "v2")
 }
 
 // startEastWestGateway turns gatewayPod into the gateway to the remote network.
 // The gateway relays a CONNECT for a service to the HBONE port of pod, the IP
 // of the only remote backend.
-func (s *scenario) startEastWestGateway(
+func (s *meshTest) startEastWestGateway(
 	ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string,
 ) *ztun.Server {
 	t.Helper()
-	sandbox, err := s.Runner.Sandbox(testNamespace, gatewayPod.Name)
+	sandbox, err := s.PodRunner.Sandbox(testNamespace, gatewayPod.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func (s *scenario) startEastWestGateway(
 
 // setGlobalLabel sets the istio.io/global label of the helloworld Service,
 // which exports it to all networks, to the JSON value given.
-func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
+func (s *meshTest) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
 	if _, err := s.Kube.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
@@ -157,9 +157,9 @@ func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value strin
 
 // blockWaypointRoute makes ip unreachable from the waypoint's network
 // namespace.
-func (s *scenario) blockWaypointRoute(ctx context.Context, t *testing.T, ip string) {
+func (s *meshTest) blockWaypointRoute(ctx context.Context, t *testing.T, ip string) {
 	t.Helper()
-	sandbox, err := s.Runner.Sandbox(testNamespace, s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name)
+	sandbox, err := s.PodRunner.Sandbox(testNamespace, s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,8 +22,8 @@ import (
 
 // This file has the steps for protocols other than plain HTTP/1.1.
 
-func (s *scenario) testWebSocket(ctx context.Context, t *testing.T) {
-	conn, err := s.clientTunnels.Connect(ctx, s.httpVIP)
+func (s *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
+	conn, err := s.waypointClient.Connect(ctx, s.httpVIP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,11 +47,11 @@ func (s *scenario) testWebSocket(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
+func (s *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 	conn, err := grpc.NewClient("passthrough:///helloworld.default.svc.cluster.local:5002",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			return s.clientTunnels.Connect(ctx, s.grpcVIP)
+			return s.waypointClient.Connect(ctx, s.grpcVIP)
 		}))
 	if err != nil {
 		t.Fatal(err)
@@ -87,15 +87,15 @@ func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 		}
 		return nil
 	})
-	s.remove(ctx, t, getOnlyPolicy)
+	s.deleteManifests(ctx, t, getOnlyPolicy)
 	eventually(t, 30*time.Second, call)
 }
 
 // testTCP opens TCP connections from two principals and then applies a policy
 // that allows only one of them. It verifies that the other principal's
 // connection is closed and that it cannot open a new one.
-func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
-	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
+func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
-	allowed, forbidden := open(s.clientTunnels), open(other)
+	allowed, forbidden := open(s.waypointClient), open(other)
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
 	s.applyForStep(ctx, t, policy)
@@ -135,7 +135,7 @@ func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
 	if err := checkEcho(allowed); err != nil {
 		t.Errorf("the connection of the principal that is allowed: %v", err)
 	}
-	s.remove(ctx, t, policy)
+	s.deleteManifests(ctx, t, policy)
 	s.waitStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }

@@ -58,7 +58,7 @@ spec:
 // testWasmPlugins follows Istio's task "Extend waypoints with WebAssembly
 // plugins", except for its ingress gateway. The image is served by a registry
 // in the lab and contains a test plugin from this repository.
-func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
+func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishPlugin(t)
 	s.applyForStep(ctx, t, bookinfoServicesYAML)
 	// A ztunnel may learn of a new Service before the waypoint does. A request
@@ -81,7 +81,7 @@ func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 			headers = nil
 		}
 		eventually(t, time.Minute, func() error {
-			if a := sendTo(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil || a.status != want {
+			if a := sendToPath(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil || a.status != want {
 				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, a, want)
 			}
 			return nil
@@ -106,7 +106,7 @@ func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 	run("istioctl waypoint apply -n default --name " + reviewsWaypoint)
 	defer run("istioctl waypoint delete -n default " + reviewsWaypoint)
 	run("kubectl annotate gateway " + reviewsWaypoint + " sidecar.istio.io/proxyImage=" + WaypointImage)
-	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
+	s.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
 	run("kubectl label service reviews istio.io/use-waypoint=" + reviewsWaypoint)
 	// Until then, requests go to the previous waypoint, which logs them as
 	// errors.
@@ -123,9 +123,9 @@ func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 
 // waitForServiceConfig waits until the namespace's waypoint has a filter chain
 // and healthy endpoints for the given Bookinfo Service.
-func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
+func (s *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
 	t.Helper()
-	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	cluster := regexp.QuoteMeta("inbound-vip|9080|http|" + service + "." + testNamespace + ".svc.cluster.local")
 	for path, want := range map[string]string{
 		"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy",
@@ -142,16 +142,16 @@ func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, servi
 
 // waitRoutedToWaypoint waits until istiod has configured ztunnels to send the
 // traffic of the given Bookinfo Service to the waypoint named gateway.
-func (s *scenario) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
+func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
 	t.Helper()
 	vip, err := s.VIP(ctx, testNamespace, service, 9080)
 	if err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, func() error {
-		hop, err := s.directory.Route(netip.MustParseAddrPort(vip))
-		if err == nil && hop.Peer != SPIFFE(testNamespace, gateway) {
-			err = fmt.Errorf("%s is led to %s", service, hop.Peer)
+		hop, err := s.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
+		if err == nil && hop.PeerIdentity != SPIFFE(testNamespace, gateway) {
+			err = fmt.Errorf("%s is led to %s", service, hop.PeerIdentity)
 		}
 		return err
 	})
@@ -159,7 +159,7 @@ func (s *scenario) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 
 // publishPlugin builds the plugin, pushes it to a new registry, and returns the
 // image name.
-func (s *scenario) publishPlugin(t *testing.T) string {
+func (s *meshTest) publishPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
 	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")

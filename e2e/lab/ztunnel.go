@@ -57,14 +57,14 @@ func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error 
 
 // A capturedClient is a [MeshClient] for a pod whose connections a real ztunnel
 // intercepts.
-type capturedClient struct{ sandbox *runner.Sandbox }
+type realZtunnelClient struct{ sandbox *runner.Sandbox }
 
-func (c capturedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
+func (c realZtunnelClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	return c.sandbox.Dial(ctx, authority)
 }
 
-func (c capturedClient) HTTP(authority string, keep bool) *http.Client {
+func (c realZtunnelClient) HTTP(authority string, keep bool) *http.Client {
 	return ztun.NewHTTPClient(c.Connect, authority, keep)
 }
 
-func (capturedClient) Close() {}
+func (realZtunnelClient) Close() {}

@@ -74,7 +74,7 @@ func (w *workspace) run(command string) (output string, code int) {
 
 // try runs command and returns an error unless it exits with code and its
 // output contains every string in want.
-func (w *workspace) try(command string, code int, want ...string) error {
+func (w *workspace) checkCommand(command string, code int, want ...string) error {
 	w.t.Helper()
 	out, got := w.run(command)
 	for _, text := range want {
@@ -88,9 +88,9 @@ func (w *workspace) try(command string, code int, want ...string) error {
 	return nil
 }
 
-func (w *workspace) expect(command string, code int, want ...string) {
+func (w *workspace) mustRunCommand(command string, code int, want ...string) {
 	w.t.Helper()
-	if err := w.try(command, code, want...); err != nil {
+	if err := w.checkCommand(command, code, want...); err != nil {
 		w.t.Error(err)
 	}
 }

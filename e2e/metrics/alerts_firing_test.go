@@ -102,7 +102,7 @@ extensionProviders:
 	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM,
 		foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
-	pods := map[string]*waypoint.Server{"main": m.Server}
+	pods := map[string]*waypoint.Server{"main": m.Waypoint}
 	// The limit is brief because the other waypoints cannot connect while it
 	// applies.
 	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) })
@@ -111,7 +111,7 @@ extensionProviders:
 		return nil, errors.New("address already in use")
 	})
 	for _, s := range pods {
-		if s != m.Server {
+		if s != m.Waypoint {
 			go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 		}
 	}
@@ -128,7 +128,7 @@ extensionProviders:
 		m.Do(t, "GET echo:80/ask => 403")
 	}
 	m.Istiod.Apply(brokenRouteYAML)
-	if c, err := tls.Dial("tcp", m.Server.ListenAddrs()[0].String(), foreignIdentity.TLSConfig("")); err == nil {
+	if c, err := tls.Dial("tcp", m.Waypoint.ListenAddrs()[0].String(), foreignIdentity.TLSConfig("")); err == nil {
 		_, _ = io.ReadAll(c) // the proxy rejects it after the handshake
 		_ = c.Close()
 	}
@@ -137,7 +137,7 @@ extensionProviders:
 		_ = c.Close()
 	}
 	fake.Eventually(t, "the broken route is held back", func() error {
-		return checkMetricLine(t, m.Server, `waypoint_config_behind{serves="last_good"} 1`)
+		return checkMetricLine(t, m.Waypoint, `waypoint_config_behind{serves="last_good"} 1`)
 	})
 	fake.Eventually(t, "no port", func() error {
 		return checkMetricLine(t, pods["without-port"], `waypoint_problems{problem="port_closed"} 1`)
@@ -145,7 +145,7 @@ extensionProviders:
 	m.Istiod.Stop()
 	for _, s := range []string{"istiod_away", "clients_refused", "service_down"} {
 		fake.Eventually(t, s, func() error {
-			return checkMetricLine(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`)
+			return checkMetricLine(t, m.Waypoint, `waypoint_problems{problem="`+s+`"} 1`)
 		})
 	}
 	fake.Eventually(t, "no certificate", func() error {
@@ -153,7 +153,7 @@ extensionProviders:
 	})
 	// the log is flushed once per second.
 	fake.Eventually(t, "the access log has met the full disk", func() error {
-		if checkMetricLine(t, m.Server, "waypoint_access_log_errors_total 0") == nil {
+		if checkMetricLine(t, m.Waypoint, "waypoint_access_log_errors_total 0") == nil {
 			return errors.New("not yet")
 		}
 		return nil
@@ -179,7 +179,7 @@ func newExtraWaypoint(
 ) *waypoint.Server {
 	t.Helper()
 	s, err := waypoint.New(waypoint.Config{
-		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
+		Node: m.Waypoint.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
 		Listen: listen, Logger: slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 
 // absentWhenHealthy maps the metrics that alerts use, but for which a healthy
 // waypoint has no series, to the reason.
-var absentWhenHealthy = map[string]string{
+var metricsAbsentWhenHealthy = map[string]string{
 	"waypoint_config_behind_seconds": "one for each part that is behind",
 	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",
 }
@@ -33,8 +33,8 @@ var expectedFiringAlerts = map[string]bool{"WaypointEndpointsFail": true}
 func TestAlertRulesMatchMetrics(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
-	p := startPrometheus(t, startAdmin(t, m), istioJob)
-	p.waitForScrapes(1, p.started)
+	p := startPrometheus(t, startAdmin(t, m), istioScrapeJob)
+	p.waitForScrapes(1, p.startTime)
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 
@@ -47,7 +47,7 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 	}
 	for _, rule := range groups.Groups[0].Rules {
 		for _, selector := range vectorSelectors(t, rule.Expr) {
-			if absentWhenHealthy[selector.Name] == "" {
+			if metricsAbsentWhenHealthy[selector.Name] == "" {
 				checkSelector(t, p, rule.Alert, selector)
 			}
 		}

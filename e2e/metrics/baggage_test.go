@@ -43,7 +43,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 			t.Errorf("%s has heard %q, want %q", pod, got, waypoint)
 		}
 	}
-	for _, e := range m.Server.Report().UnsupportedFields {
+	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
 		if e.Class.String() != "inert" && e.Class.String() != "honoured" &&
 			(strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
 			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Reason)
@@ -74,7 +74,7 @@ spec:
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
-	for _, r := range m.Server.Report().FailedParts {
+	for _, r := range m.Waypoint.SupportReport().FailedParts {
 		t.Errorf("%s: %s", r.Resource, r.Reason)
 	}
 }

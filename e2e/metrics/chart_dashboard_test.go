@@ -40,8 +40,8 @@ var requiredDashboardMetrics = []string{
 func TestChartDashboard(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
-	p := startPrometheus(t, startAdmin(t, m), istioJob)
-	p.waitForScrapes(1, p.started)
+	p := startPrometheus(t, startAdmin(t, m), istioScrapeJob)
+	p.waitForScrapes(1, p.startTime)
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 

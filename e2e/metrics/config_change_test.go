@@ -74,11 +74,11 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 		return nil
 	}
 	for _, change := range configChanges {
-		compiled := m.Server.Report()
+		compiled := m.Waypoint.SupportReport()
 		m.Istiod.Apply(change)
 		fake.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
 			request()
-			if m.Server.Report() == compiled {
+			if m.Waypoint.SupportReport() == compiled {
 				return fmt.Errorf("it is not")
 			}
 			return nil

@@ -77,7 +77,7 @@ func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQue
 // values that a user would choose. The reporter variable offers only source and
 // destination, so a user has to type "waypoint" or put var-qrep=waypoint in the
 // URL.
-func fillVariables(expr string) string {
+func fillDashboardVariables(expr string) string {
 	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m",
 		"$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
 		"$srcns", ".*", "$srcwl", ".*", "$srccluster", ".*", "$dstns", ".*", "$dstwl", ".*", "$dstcluster", ".*",
@@ -88,7 +88,7 @@ func fillVariables(expr string) string {
 // inapplicableReason returns the reason why expr cannot return data for a
 // waypoint, or "" if it should return data. A single inapplicable selector is
 // enough, except in `a or b`, where both operands must be inapplicable.
-func inapplicableReason(expr string) (string, error) {
+func queryInapplicableReason(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", expr, err)
@@ -160,19 +160,19 @@ func TestIstioDashboards(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
 	a := startAdmin(t, m)
-	p := startPrometheus(t, a, istioJob, "envoy-stats")
-	p.waitForScrapes(1, p.started)
+	p := startPrometheus(t, a, istioScrapeJob, "envoy-stats")
+	p.waitForScrapes(1, p.startTime)
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 
 	// Both ports must have been scraped, and both must report the requests.
-	for _, job := range []string{istioJob, "envoy-stats"} {
+	for _, job := range []string{istioScrapeJob, "envoy-stats"} {
 		if len(p.labelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
 			t.Errorf("job %s: few requests", job)
 		}
 	}
 	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
-		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
+		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
 
@@ -200,8 +200,8 @@ func TestIstioDashboards(t *testing.T) {
 			_, queries := readDashboard(t, b)
 			withData, others := 0, map[string]int{}
 			for _, q := range queries {
-				expr := fillVariables(q.expr)
-				reason, err := inapplicableReason(expr)
+				expr := fillDashboardVariables(q.expr)
+				reason, err := queryInapplicableReason(expr)
 				testutil.NoError(t, err)
 				got := len(p.labelSets(expr))
 				switch {

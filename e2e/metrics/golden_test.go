@@ -65,7 +65,7 @@ func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	t.Helper()
 	var b strings.Builder
-	testutil.NoError(t, m.Server.Registry().WriteProxy(&b))
+	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&b))
 	return b.String()
 }
 
@@ -76,7 +76,7 @@ func TestScrape(t *testing.T) {
 	all := scrapeMerged(t, a)
 	families := parseMetrics(t, all)
 	t.Run("golden", func(t *testing.T) { checkGolden(t, families) })
-	t.Run("contract", func(t *testing.T) { checkContract(t, all, families) })
+	t.Run("contract", func(t *testing.T) { checkMetricNamesAndLabels(t, all, families) })
 	t.Run("15090", func(t *testing.T) {
 		// Port 15090 must have the same proxy metrics and none of the agent's.
 		proxy := parseMetrics(t, httpGet(t, "http://"+a.PrometheusAddr().String()+"/stats/prometheus"))

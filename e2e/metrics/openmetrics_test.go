@@ -111,9 +111,9 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 func TestCounterMetadataIsFound(t *testing.T) {
 	m := runTraffic(t)
 	a := startAdmin(t, m)
-	p := startPrometheus(t, a, istioJob)
-	p.waitForScrapes(1, p.started)
-	target, checked := p.scraper.TargetsActive()[istioJob][0], 0
+	p := startPrometheus(t, a, istioScrapeJob)
+	p.waitForScrapes(1, p.startTime)
+	target, checked := p.scraper.TargetsActive()[istioScrapeJob][0], 0
 	for name, family := range parseMetrics(t, scrapeMerged(t, a)) {
 		if family.GetType() != dto.MetricType_COUNTER {
 			continue

@@ -192,7 +192,7 @@ func TestTelemetryOverrides(t *testing.T) {
 	}
 
 	t.Run("TCP", func(t *testing.T) { testTCPOverrides(t, m) })
-	for _, e := range m.Server.Report().UnsupportedFields {
+	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
 		if strings.Contains(e.Path, "stats.PluginConfig") {
 			t.Errorf("census: %s: %s", e.Path, e.Reason)
 		}

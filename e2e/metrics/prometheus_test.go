@@ -39,12 +39,12 @@ const podIP = "10.244.0.9"
 // A promServer is an in-process Prometheus without its web interface. It has
 // the scraper, the database and the query engine.
 type promServer struct {
-	t       *testing.T
-	db      *tsdb.DB
-	engine  *promql.Engine
-	scraper *scrape.Manager
-	jobs    []string
-	started time.Time
+	t         *testing.T
+	db        *tsdb.DB
+	engine    *promql.Engine
+	scraper   *scrape.Manager
+	jobs      []string
+	startTime time.Time
 }
 
 // scrapeInterval is the time between scrapes. Istio's 15 s would make the tests
@@ -53,11 +53,11 @@ const scrapeInterval = 500 * time.Millisecond
 
 // istioJob is the name of the job in Istio's Prometheus addon that scrapes pods
 // by their annotations.
-const istioJob = "kubernetes-pods"
+const istioScrapeJob = "kubernetes-pods"
 
 // portJobYAML is the job from Istio's documentation that scrapes port 15090,
 // selected by the name of the container port.
-const portJobYAML = `
+const envoyStatsJobYAML = `
 job_name: envoy-stats
 metrics_path: /stats/prometheus
 relabel_configs:
@@ -72,7 +72,7 @@ relabel_configs:
 // that pod's address are redirected to the ports of a.
 func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
-	s := &promServer{t: t, jobs: jobs, started: time.Now()}
+	s := &promServer{t: t, jobs: jobs, startTime: time.Now()}
 	var err error
 	s.db, err = tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
@@ -123,7 +123,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 		}
 	}
 	var more map[string]any
-	testutil.NoError(t, yaml.Unmarshal([]byte(portJobYAML), &more))
+	testutil.NoError(t, yaml.Unmarshal([]byte(envoyStatsJobYAML), &more))
 	var keep []any
 	for _, j := range append(addon["scrape_configs"].([]any), more) {
 		job := j.(map[string]any)
@@ -230,7 +230,7 @@ func (s *promServer) rawSamples(metric string) promql.Matrix {
 // as a dashboard panel does.
 func (s *promServer) queryRange(text string) promql.Matrix {
 	s.t.Helper()
-	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.started, time.Now(), scrapeInterval)
+	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.startTime, time.Now(), scrapeInterval)
 	if err != nil {
 		s.t.Fatalf("%s: %v", text, err)
 	}

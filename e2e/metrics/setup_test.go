@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 // startAdmin starts the admin servers of the mesh's waypoint on free ports.
 func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 	t.Helper()
-	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
+	a := admin.New(admin.Sources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -95,10 +95,10 @@ func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
 // sends a request from that pod to service.
 func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authority string) {
 	t.Helper()
-	known := m.Server.Workloads()
+	known := m.Waypoint.WorkloadCount()
 	m.Istiod.Delete("apiVersion: v1\nkind: Pod\nmetadata: {name: " + from.Name + "}\n")
 	fake.Eventually(t, "the pod is forgotten", func() error {
-		if n := m.Server.Workloads(); n != known-1 {
+		if n := m.Waypoint.WorkloadCount(); n != known-1 {
 			return fmt.Errorf("%d workloads are known, of %d", n, known)
 		}
 		return nil

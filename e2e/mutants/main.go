@@ -48,20 +48,20 @@ var packageGroups = map[string][]string{
 var lineNumberRegexp = regexp.MustCompile(`\.go:\d+:`)
 
 // options holds the command-line flags.
-type options struct {
-	seed                  uint64
-	sampleSize, jobs      int
-	groups, survivorsFile string
-	shortTestsOnly        bool
+type commandFlags struct {
+	seed                             uint64
+	sampleSize, parallelJobs         int
+	packageGroupNames, survivorsFile string
+	shortTestsOnly                   bool
 }
 
 func main() {
 	log.SetFlags(0)
-	var o options
+	var o commandFlags
 	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
 	flag.IntVar(&o.sampleSize, "n", 300, "how many faults in each group; 0: all")
-	flag.IntVar(&o.jobs, "j", runtime.NumCPU(), "how many at a time")
-	flag.StringVar(&o.groups, "in", "access,path",
+	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "how many at a time")
+	flag.StringVar(&o.packageGroupNames, "in", "access,path",
 		"the groups: access is what decides about it, path is what requests and their bytes go through; or folders "+
 			"of packages")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
@@ -69,12 +69,12 @@ func main() {
 	flag.StringVar(&o.survivorsFile, "again", "",
 		"a file with the output of another run: only its survivors are planted, as far as the code still has them")
 	flag.Parse()
-	if err := run(o); err != nil {
+	if err := runMutationTests(o); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(o options) error {
+func runMutationTests(o commandFlags) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	m, err := newModule(ctx, "../..")
@@ -82,7 +82,7 @@ func run(o options) error {
 		return err
 	}
 	table := "| | planted | noticed | survived |\n|---|---|---|---|\n"
-	for name := range strings.SplitSeq(o.groups, ",") {
+	for name := range strings.SplitSeq(o.packageGroupNames, ",") {
 		dirs := packageGroups[name]
 		if dirs == nil {
 			dirs = []string{name}
@@ -110,7 +110,7 @@ func run(o options) error {
 
 // sampleMutations returns the sample of mutations that o.seed selects in the
 // packages in dirs. All of them compile.
-func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _ error) {
+func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []mutation, _ error) {
 	var mutations []mutation
 	for _, pkgDir := range dirs {
 		s, err := m.loadPackage(pkgDir)
@@ -143,7 +143,7 @@ func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _
 
 // testMutations runs the tests against each of mutations, which must belong to
 // one package. It prints the survivors and returns their number.
-func (m *module) testMutations(ctx context.Context, mutations []mutation, o options) (survived int, _ error) {
+func (m *goModule) testMutations(ctx context.Context, mutations []mutation, o commandFlags) (survived int, _ error) {
 	if len(mutations) == 0 {
 		return 0, nil
 	}
@@ -156,21 +156,21 @@ func (m *module) testMutations(ctx context.Context, mutations []mutation, o opti
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	s := mutations[0].file.pkg
-	short, err := m.newSuite(ctx, s, mutations, dir, o.jobs)
+	short, err := m.buildMutantTestBinary(ctx, s, mutations, dir, o.parallelJobs)
 	if err != nil {
 		return 0, err
 	}
 	var mu sync.Mutex
-	err = forEachParallel(mutations, o.jobs, func(f mutation) (err error) {
+	err = forEachParallel(mutations, o.parallelJobs, func(f mutation) (err error) {
 		var killed bool
-		if short.switchNumbers[f] > 0 {
+		if short.switchByMutation[f] > 0 {
 			killed, err = short.killsMutation(ctx, f)
 		} else {
-			killed, err = m.killsMutation(ctx, f, "-short", "-timeout", "2m", s.ImportPath)
+			killed, err = m.testsKillMutation(ctx, f, "-short", "-timeout", "2m", s.ImportPath)
 		}
 		if !killed && err == nil && !o.shortTestsOnly {
-			killed, err = m.killsMutation(ctx, f,
-				append([]string{"-timeout", "5m", s.ImportPath}, m.importers[s.ImportPath]...)...)
+			killed, err = m.testsKillMutation(ctx, f,
+				append([]string{"-timeout", "5m", s.ImportPath}, m.importersByPackage[s.ImportPath]...)...)
 		}
 		if !killed && err == nil {
 			mu.Lock()

@@ -18,12 +18,12 @@ import (
 )
 
 // A module is the Go module whose code is mutated.
-type module struct {
-	dir       string
-	packages  map[string]*listedPackage // by directory relative to dir
-	importers map[string][]string
-	fileSet   *token.FileSet
-	importer  types.Importer
+type goModule struct {
+	dir                string
+	packages           map[string]*listedPackage // by directory relative to dir
+	importersByPackage map[string][]string
+	fileSet            *token.FileSet
+	importer           types.Importer
 }
 
 // A listedPackage is the output of go list -json for one package.
@@ -34,7 +34,7 @@ type listedPackage struct {
 	Imports, TestImports, XTestImports []string
 }
 
-func newModule(ctx context.Context, dir string) (*module, error) {
+func newModule(ctx context.Context, dir string) (*goModule, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, err
@@ -46,8 +46,8 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
-	m := &module{
-		dir: dir, packages: map[string]*listedPackage{}, importers: map[string][]string{}, fileSet: token.NewFileSet(),
+	m := &goModule{
+		dir: dir, packages: map[string]*listedPackage{}, importersByPackage: map[string][]string{}, fileSet: token.NewFileSet(),
 	}
 	exports := map[string]string{}
 	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) {
@@ -70,7 +70,7 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 		slices.Sort(imports)
 		for _, path := range slices.Compact(imports) {
 			if path != p.ImportPath {
-				m.importers[path] = append(m.importers[path], p.ImportPath)
+				m.importersByPackage[path] = append(m.importersByPackage[path], p.ImportPath)
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 
 // loadPackage parses and type-checks the package in pkgDir, which is relative
 // to the module's root.
-func (m *module) loadPackage(pkgDir string) (*sourcePackage, error) {
+func (m *goModule) loadPackage(pkgDir string) (*sourcePackage, error) {
 	p := m.packages[pkgDir]
 	if p == nil {
 		return nil, fmt.Errorf("there is no package %s", pkgDir)
@@ -105,7 +105,7 @@ func writeOverlay(dir string, files map[string][]byte) (string, error) {
 
 // killsMutation compiles the code with only the mutation f, runs go test with
 // args, and reports whether a test failed.
-func (m *module) killsMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
+func (m *goModule) testsKillMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return false, err
@@ -124,7 +124,7 @@ func (m *module) killsMutation(ctx context.Context, f mutation, args ...string) 
 	return err != nil && !strings.Contains(string(out), "[build failed]"), nil
 }
 
-func (m *module) goTest(ctx context.Context, args ...string) ([]byte, error) {
+func (m *goModule) goTest(ctx context.Context, args ...string) ([]byte, error) {
 	test := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off"}, args...)...)
 	test.Dir = m.dir
 	// SIGKILL would orphan the test binaries.

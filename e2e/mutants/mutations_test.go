@@ -52,7 +52,7 @@ func TestMutationsBehindSwitches(t *testing.T) {
 			mutations = append(mutations, f)
 		}
 	}
-	files, numbers, err := s.withSwitches(mutations)
+	files, numbers, err := s.filesWithMutationSwitches(mutations)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,19 +16,19 @@ type sourcePackage struct {
 	files    []*sourceFile
 	fileSet  *token.FileSet
 	importer types.Importer
-	info     types.Info
+	typeInfo types.Info
 	typesPkg *types.Package
 }
 
 // A sourceFile is a parsed file of a sourcePackage.
 type sourceFile struct {
-	pkg       *sourcePackage
-	name      string // relative to the module root
-	path      string
-	src       []byte
-	syntax    *ast.File
-	tokenFile *token.File
-	outline   *ast.File // syntax without function bodies
+	pkg                 *sourcePackage
+	name                string // relative to the module root
+	path                string
+	src                 []byte
+	syntax              *ast.File
+	tokenFile           *token.File
+	syntaxWithoutBodies *ast.File // syntax without function bodies
 }
 
 func loadSourcePackage(
@@ -36,7 +36,7 @@ func loadSourcePackage(
 ) (*sourcePackage, error) {
 	s := &sourcePackage{
 		listedPackage: p, relDir: relDir, fileSet: fileSet, importer: importer,
-		info: types.Info{Types: map[ast.Expr]types.TypeAndValue{}},
+		typeInfo: types.Info{Types: map[ast.Expr]types.TypeAndValue{}},
 	}
 	var trees []*ast.File
 	for _, name := range p.GoFiles {
@@ -48,11 +48,11 @@ func loadSourcePackage(
 		if f.syntax, err = s.parse(f.path, f.src); err != nil {
 			return nil, err
 		}
-		f.tokenFile, f.outline = fileSet.File(f.syntax.Pos()), stripFuncBodies(f.syntax, token.NoPos)
+		f.tokenFile, f.syntaxWithoutBodies = fileSet.File(f.syntax.Pos()), stripFuncBodies(f.syntax, token.NoPos)
 		s.files, trees = append(s.files, f), append(trees, f.syntax)
 	}
 	var err error
-	s.typesPkg, err = (&types.Config{Importer: importer}).Check(p.ImportPath, fileSet, trees, &s.info)
+	s.typesPkg, err = (&types.Config{Importer: importer}).Check(p.ImportPath, fileSet, trees, &s.typeInfo)
 	return s, err
 }
 
@@ -100,7 +100,7 @@ func (f mutation) compiles() bool {
 	trees := []*ast.File{changed}
 	for _, other := range s.files {
 		if other != f.file {
-			trees = append(trees, other.outline)
+			trees = append(trees, other.syntaxWithoutBodies)
 		}
 	}
 	typeErrs := s.typeErrors(trees)

@@ -6,11 +6,11 @@ import "net/http"
 
 // A testCase is one route and its cluster, both named after the case.
 type testCase struct {
-	name      string
-	cluster   jsonObject // settings of the cluster
-	endpoints []string   // see backends.localities; the default is backend a
-	route     jsonObject // replaces fields of the route
-	action    jsonObject // replaces fields of the route's action
+	name        string
+	cluster     jsonObject // settings of the cluster
+	endpoints   []string   // see backends.localities; the default is backend a
+	route       jsonObject // replaces fields of the route
+	routeAction jsonObject // replaces fields of the route's action
 	// activeRequests is the number of requests that stay open on each backend
 	// during the measurement.
 	activeRequests map[string]int
@@ -18,8 +18,8 @@ type testCase struct {
 	// sendRequest.
 	headers []string
 	// classify returns the outcome of a response. The default is backendOf.
-	classify func(*http.Response) string
-	want     fractions
+	classifyResponse func(*http.Response) string
+	want             fractionByOutcome
 }
 
 func lbPolicy(name string) jsonObject { return jsonObject{"lb_policy": name} }
@@ -51,23 +51,23 @@ func testCases() []testCase {
 	// A large ring keeps the error of the ring itself far below the tolerance.
 	ring := jsonObject{"lb_policy": "RING_HASH", "ring_hash_lb_config": jsonObject{"minimum_ring_size": 1 << 17}}
 	hashed := jsonObject{"hash_policy": []any{jsonObject{"header": jsonObject{"header_name": "x-request-id"}}}}
-	threeToOne, quarters, halves := []string{"a*3 b"}, fractions{"a": 0.75, "b": 0.25}, fractions{"a": 0.5, "b": 0.5}
+	threeToOne, quarters, halves := []string{"a*3 b"}, fractionByOutcome{"a": 0.75, "b": 0.25}, fractionByOutcome{"a": 0.5, "b": 0.5}
 	busy := map[string]int{"a": 5}
-	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractions{"a": 0.25, "b": 0.5, "c": 0.25}
+	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractionByOutcome{"a": 0.25, "b": 0.5, "c": 0.25}
 	return []testCase{
 		{name: "least-request", cluster: least, endpoints: threeToOne, want: quarters},
 		{
 			name: "least-request-canary", cluster: least, endpoints: []string{"a*95 b*5"},
-			want: fractions{"a": 0.95, "b": 0.05},
+			want: fractionByOutcome{"a": 0.95, "b": 0.05},
 		},
 		{
 			name: "least-request-three", cluster: least, endpoints: []string{"a*5 b*3 c*2"},
-			want: fractions{"a": 0.5, "b": 0.3, "c": 0.2},
+			want: fractionByOutcome{"a": 0.5, "b": 0.3, "c": 0.2},
 		},
 		// The effective weights are 3/(5+1) and 1.
 		{
 			name: "least-request-busy", cluster: least, endpoints: threeToOne, activeRequests: busy,
-			want: fractions{"a": 1.0 / 3, "b": 2.0 / 3},
+			want: fractionByOutcome{"a": 1.0 / 3, "b": 2.0 / 3},
 		},
 		{
 			name: "least-request-all-busy", cluster: least, endpoints: threeToOne,
@@ -76,19 +76,19 @@ func testCases() []testCase {
 		// With equal weights, the busy endpoint wins only if it is drawn twice.
 		{
 			name: "least-request-equal-busy", cluster: least, endpoints: []string{"a*2 b*2"}, activeRequests: busy,
-			want: fractions{"a": 0.25, "b": 0.75},
+			want: fractionByOutcome{"a": 0.25, "b": 0.75},
 		},
 		{name: "round-robin", cluster: robin, endpoints: threeToOne, want: quarters},
 		{name: "round-robin-busy", cluster: robin, endpoints: threeToOne, activeRequests: busy, want: quarters},
 		// RANDOM ignores endpoint weights.
 		{name: "random", cluster: random, endpoints: threeToOne, want: halves},
 		{name: "random-busy", cluster: random, endpoints: threeToOne, activeRequests: busy, want: halves},
-		{name: "ring-hash", cluster: ring, endpoints: threeToOne, action: hashed, want: quarters},
+		{name: "ring-hash", cluster: ring, endpoints: threeToOne, routeAction: hashed, want: quarters},
 		{
 			name: "ring-hash-busy-without-key", cluster: ring, endpoints: threeToOne,
 			activeRequests: busy, want: quarters,
 		},
-		{name: "maglev", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne, action: hashed, want: quarters},
+		{name: "maglev", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne, routeAction: hashed, want: quarters},
 		{
 			name: "maglev-busy-without-key", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne,
 			activeRequests: busy, want: quarters,
@@ -103,12 +103,12 @@ func testCases() []testCase {
 			want: zoneShares,
 		},
 		{
-			name: "locality-maglev", cluster: localityWeightedPolicy("MAGLEV"), endpoints: zones, action: hashed,
+			name: "locality-maglev", cluster: localityWeightedPolicy("MAGLEV"), endpoints: zones, routeAction: hashed,
 			want: zoneShares,
 		},
 		{
 			name: "locality-random", cluster: localityWeightedPolicy("RANDOM"), endpoints: zones,
-			want: fractions{"a": 0.375, "b": 0.375, "c": 0.25},
+			want: fractionByOutcome{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
 		{
 			name: "locality-weights-unused", cluster: least,
@@ -118,12 +118,12 @@ func testCases() []testCase {
 		{
 			name: "locality-unhealthy", cluster: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
-			want:      fractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
+			want:      fractionByOutcome{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
 			name: "locality-draining", cluster: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
-			want:      fractions{"a": 0.5, "e": 0.5},
+			want:      fractionByOutcome{"a": 0.5, "e": 0.5},
 		},
 
 		{
@@ -132,51 +132,51 @@ func testCases() []testCase {
 		},
 		{
 			name: "priority-spills", cluster: withPanicThreshold(0), endpoints: []string{"a -b", "priority=1 c"},
-			want: fractions{"a": 0.7, "c": 0.3},
+			want: fractionByOutcome{"a": 0.7, "c": 0.3},
 		},
 		{
 			name: "priority-draining", cluster: withPanicThreshold(0), endpoints: []string{"a ~b", "priority=1 c"},
-			want: fractions{"a": 1},
+			want: fractionByOutcome{"a": 1},
 		},
 		{
 			name: "priority-all-short", cluster: withPanicThreshold(0),
 			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
-			want:      fractions{"a": 0.5, "d": 0.5},
+			want:      fractionByOutcome{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining
 		// traffic.
 		{
 			name: "panic-avoided", cluster: withPanicThreshold(50), endpoints: []string{"a -b -c -d", "priority=1 e"},
-			want: fractions{"a": 0.35, "e": 0.65},
+			want: fractionByOutcome{"a": 0.35, "e": 0.65},
 		},
 		{
 			name: "panic-everywhere", cluster: withPanicThreshold(50), endpoints: []string{"a -b -c", "priority=1 -d"},
-			want: fractions{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
+			want: fractionByOutcome{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
 		},
 
 		{
-			name: "route-weights", want: fractions{"a": 0.7, "b": 0.25, "c": 0.05},
+			name: "route-weights", want: fractionByOutcome{"a": 0.7, "b": 0.25, "c": 0.05},
 			route: jsonObject{"route": jsonObject{"weighted_clusters": jsonObject{"clusters": []any{
 				jsonObject{"name": "a", "weight": 14}, jsonObject{"name": "b", "weight": 5},
 				jsonObject{"name": "c", "weight": 1}, jsonObject{"name": "d", "weight": 0},
 			}}}},
 		},
 		{
-			name: "route-fraction", want: fractions{"a": 0.3, "404": 0.7},
+			name: "route-fraction", want: fractionByOutcome{"a": 0.3, "404": 0.7},
 			route: jsonObject{"match": jsonObject{
 				"path":             "/route-fraction",
 				"runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
 			}},
 		},
 		{
-			name: "fault-abort", want: fractions{"a": 0.8, "418": 0.2},
+			name: "fault-abort", want: fractionByOutcome{"a": 0.8, "418": 0.2},
 			route: faultFilterConfig(jsonObject{
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")},
 			}),
 		},
 		{
 			// The access log test also counts these delays.
-			name: "fault-delay-and-abort", want: fractions{"a": 0.6, "418": 0.4},
+			name: "fault-delay-and-abort", want: fractionByOutcome{"a": 0.6, "418": 0.4},
 			route: faultFilterConfig(jsonObject{
 				"delay": jsonObject{
 					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedPercent, "HUNDRED"),
@@ -185,8 +185,8 @@ func testCases() []testCase {
 			}),
 		},
 		{
-			name: "mirror", want: fractions{"a": 1},
-			action: jsonObject{"request_mirror_policies": []any{jsonObject{
+			name: "mirror", want: fractionByOutcome{"a": 1},
+			routeAction: jsonObject{"request_mirror_policies": []any{jsonObject{
 				"cluster": "b", "runtime_fraction": jsonObject{
 					"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION"),
 				},
@@ -194,11 +194,11 @@ func testCases() []testCase {
 		},
 		{
 			name: "tracing", headers: []string{"Traceparent", ""},
-			classify: func(r *http.Response) string {
+			classifyResponse: func(r *http.Response) string {
 				parent := r.Header.Get("Saw-Traceparent")
 				return "flags" + parent[max(len(parent)-3, 0):]
 			},
-			want: fractions{"flags-01": tracedPercent / 100.0, "flags-00": 1 - tracedPercent/100.0},
+			want: fractionByOutcome{"flags-01": tracedPercent / 100.0, "flags-00": 1 - tracedPercent/100.0},
 		},
 	}
 }

@@ -34,11 +34,11 @@ const (
 var slowStartCases = []struct {
 	name, policy  string
 	before, after string
-	want          fractions
+	want          fractionByOutcome
 }{
-	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", fractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request", "LEAST_REQUEST", "a", "a b", fractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", fractions{"a": 0.5, "b": 0.5}},
+	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request", "LEAST_REQUEST", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", fractionByOutcome{"a": 0.5, "b": 0.5}},
 }
 
 func TestHTTPProportions(t *testing.T) {
@@ -46,8 +46,8 @@ func TestHTTPProportions(t *testing.T) {
 	servers := map[string]*backendSet{}
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.Side, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			editing.Lock()
 			servers[s.Name] = b
@@ -59,7 +59,7 @@ func TestHTTPProportions(t *testing.T) {
 
 	t.Run("cases", func(t *testing.T) {
 		for _, c := range testCases() {
-			lab.Each(func(s *sidebyside.Side) {
+			lab.ForEachSide(func(s *sidebyside.Side) {
 				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
 					t.Parallel()
 					c.run(t, s)
@@ -70,22 +70,22 @@ func TestHTTPProportions(t *testing.T) {
 	t.Run("slow start", func(t *testing.T) {
 		// Until then, the first endpoint is in slow start too.
 		time.Sleep(time.Until(warm))
-		lab.Each(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
+		lab.ForEachSide(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
-		lab.Each(func(s *sidebyside.Side) {
-			checkCountEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
+		lab.ForEachSide(func(s *sidebyside.Side) {
+			checkPercentageEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
 		})
 	})
 	t.Run("access log", func(t *testing.T) {
-		lab.Each(func(s *sidebyside.Side) {
+		lab.ForEachSide(func(s *sidebyside.Side) {
 			s.Stop() // Envoy flushes its log when it exits.
 			text, err := os.ReadFile(filepath.Join(s.Dir, "access.log"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkCount(t, s, loggedPercent, strings.Count(string(text), "sampled /round-robin\n"))
-			checkCount(t, s, delayedPercent, strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
+			checkPercentage(t, s, loggedPercent, strings.Count(string(text), "sampled /round-robin\n"))
+			checkPercentage(t, s, delayedPercent, strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
 		})
 	})
 }
@@ -108,7 +108,7 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 			c.endpoints = []string{"a"}
 		}
 		r.Clusters = append(r.Clusters, b.cluster(c.name, c.cluster, c.endpoints...))
-		addRoute(c.name, c.route, c.action)
+		addRoute(c.name, c.route, c.routeAction)
 	}
 	for _, c := range slowStartCases {
 		cluster := s.EDSCluster(r, c.name, b.localities(c.before))
@@ -157,7 +157,7 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 // run sends one request at a time, so that only the requests in
 // c.activeRequests are active when the proxy picks an endpoint.
 func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
-	client := s.Client().HTTP(sidebyside.Authority, false)
+	client := s.Client().HTTP(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends
 	for backend, n := range c.activeRequests {
 		for held, tries := 0, 0; held < n; tries++ {
@@ -165,30 +165,30 @@ func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 			if backendOf(response) == backend {
 				held++
 				t.Cleanup(func() { _ = response.Body.Close() })
-			} else if _ = response.Body.Close(); tries > sampleCount {
+			} else if _ = response.Body.Close(); tries > requestsPerCase {
 				t.Fatalf("only %d of %d requests reached backend %s", held, tries, backend)
 			}
 		}
 	}
-	outcome := c.classify
+	outcome := c.classifyResponse
 	if outcome == nil {
 		outcome = backendOf
 	}
 	counts := map[string]int{}
-	for range sampleCount {
+	for range requestsPerCase {
 		counts[outcome(sendAndDrain(t, client, c.name, c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
 	}
 	checkFractions(t, s.Name, counts, c.want)
 }
 
 func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
-	client := s.Client().HTTP(sidebyside.Authority, false)
+	client := s.Client().HTTP(sidebyside.ServiceAuthority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
 		deadline := time.Now().Add(slowStartWindow * 9 / 10)
 		s.SetEndpoints(c.name, b.localities(c.after))
 		counts := map[string]int{}
-		for n := 0; n < sampleCount; {
+		for n := 0; n < requestsPerCase; {
 			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // sendAndDrain closes the body
 			if time.Now().After(deadline) {
 				break
@@ -204,21 +204,21 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 
 // checkCount verifies that n is the given percentage of one case's requests,
 // within the tolerance.
-func checkCount(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
+func checkPercentage(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
-	checkFractions(t, s.Name, map[string]int{"yes": n, "no": sampleCount - n},
-		fractions{"yes": percentage / 100, "no": 1 - percentage/100})
+	checkFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
+		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkCountEventually is like checkCount but waits for events that can occur
 // after the response.
-func checkCountEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
+func checkPercentageEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
 	t.Helper()
-	least := (percentage/100 - tolerance(percentage/100, sampleCount)) * sampleCount
+	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	checkCount(t, s, percentage, count())
+	checkPercentage(t, s, percentage, count())
 }
 
 // TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
@@ -226,12 +226,12 @@ func checkCountEventually(t *testing.T, s *sidebyside.Side, percentage float64, 
 func TestTCPProportions(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Port:  testmesh.TCP,
-		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		PortProtocol: testmesh.TCP,
+		ServeTunnel:  func(*sidebyside.Side, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
-			r.EachObject(func(o jsonObject) {
+			r.ForEachJSONObject(func(o jsonObject) {
 				if o["stat_prefix"] == "tcp." {
 					delete(o, "rules") // The RBAC filter then allows all clients.
 				}
@@ -244,15 +244,15 @@ func TestTCPProportions(t *testing.T) {
 			})
 		},
 	})
-	lab.Each(func(s *sidebyside.Side) {
+	lab.ForEachSide(func(s *sidebyside.Side) {
 		counts := map[string]int{}
 		// The client closes each tunnel by resetting it, all on one HBONE
 		// connection. That must not be mistaken for a rapid reset attack.
-		client := s.Client().HTTP(sidebyside.Authority, false)
-		for range sampleCount {
+		client := s.Client().HTTP(sidebyside.ServiceAuthority, false)
+		for range requestsPerCase {
 			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // sendAndDrain closes the body
 			client.CloseIdleConnections()
 		}
-		checkFractions(t, s.Name, counts, fractions{"a": 0.6, "b": 0.2, "c": 0.2})
+		checkFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
 	})
 }

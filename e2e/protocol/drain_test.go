@@ -27,7 +27,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
-	old, next := startEnv(t, waypointSubject(t), "127.11.61", app), startEnv(t, waypointSubject(t), "127.11.62", app)
+	old, next := startEnv(t, waypointUnderTest(t), "127.11.61", app), startEnv(t, waypointUnderTest(t), "127.11.62", app)
 	before, after := old.newZtunnelPool(), next.newZtunnelPool()
 	var withdrawn atomic.Bool
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -63,7 +63,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	defer withdrawal.Stop()
 	ending, cancel := context.WithTimeout(ctx, 2*defaultTimeout)
 	defer cancel()
-	if err := old.proxy.(proxyproc.Terminator).End(ending); err != nil {
+	if err := old.proxy.(proxyproc.Terminator).Terminate(ending); err != nil {
 		t.Error(err)
 	}
 	time.Sleep(500 * time.Millisecond)
@@ -96,9 +96,9 @@ func (n *testEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)
 	p := &ztun.Pool{
-		OpenDelay: 2 * time.Millisecond,
-		Identity:  &ztun.Identity{SPIFFE: n.client.SPIFFE, Certificate: n.client.Certificate, Roots: roots},
-		Address:   func(context.Context) (string, error) { return n.config.Address(), nil },
+		OpenDelay:      2 * time.Millisecond,
+		Identity:       &ztun.Identity{SPIFFE: n.clientIdentity.SPIFFE, Certificate: n.clientIdentity.Certificate, Roots: roots},
+		ResolveNextHop: func(context.Context) (string, error) { return n.config.HBONEAddress(), nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		},

@@ -39,7 +39,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := make(chan string, 4)
-			n := startEnv(t, waypointSubject(t), tc.network, func(c net.Conn) {
+			n := startEnv(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
 				defer func() { _ = c.Close() }() // best-effort cleanup
 				r := bufio.NewReader(c)
 				req, err := http.ReadRequest(r)
@@ -90,10 +90,10 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
 	app := transferApp(t)
-	n := startEnvWithPod(t, waypointSubject(t), "127.11.45", func(addr string, config *tls.Config) {
+	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
 		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
 			time.Sleep(earlyDataWait)
-			if s.Unread() > 0 {
+			if s.UnreadBytes() > 0 {
 				early.Add(1)
 			}
 			tunnels.Add(1)
@@ -114,9 +114,9 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 // A stream that exceeds them is reset, and the connection stays open.
 func TestHugeTrailers(t *testing.T) {
 	var reached atomic.Int64
-	n := startEnv(t, waypointSubject(t), "127.11.46", countingApp(&reached))
-	stopBystander := startBystander(t, n)
-	before := peakMemory(t, n)
+	n := startEnv(t, waypointUnderTest(t), "127.11.46", requestCountingApp(&reached))
+	stopBystander := startWellBehavedClient(t, n)
+	before := proxyPeakMemoryBytes(t, n)
 	for target, dial := range http2Dialers(n) {
 		t.Run(target, func(t *testing.T) {
 			c, err := dial()
@@ -148,7 +148,7 @@ func TestHugeTrailers(t *testing.T) {
 	}
 	stopBystander(t)
 	// A single decoded list would take 36 MB.
-	if grown := peakMemory(t, n) - before; grown > 32<<20 {
+	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
 		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
 	}
 }

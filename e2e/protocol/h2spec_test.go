@@ -51,10 +51,10 @@ var (
 // need a response body or a request that is still in flight, so the test adds a
 // route to the service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	n := startEnvWithEdit(t, waypointSubject(t), "127.11.21", helloApp, func(r *testmesh.Resources) {
+	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.21", helloApp, func(r *testmesh.Resources) {
 		removeRBACFilters(r)
 		added := 0
-		r.EachObject(func(o map[string]any) {
+		r.ForEachJSONObject(func(o map[string]any) {
 			if o["stat_prefix"] != "connect_terminate" {
 				return
 			}
@@ -71,19 +71,19 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	})
 	dir := t.TempDir()
 	c := &config.Config{
-		Host: n.config.Listen.String(), Port: 15008, TLS: true, Insecure: true,
+		Host: n.config.ListenIP.String(), Port: 15008, TLS: true, Insecure: true,
 		CertFile: filepath.Join(dir, "cert.pem"), CertKeyFile: filepath.Join(dir, "key.pem"),
 	}
-	testutil.NoError(t, os.WriteFile(c.CertFile, n.client.CertPEM, 0o600))
-	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.client.KeyPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertFile, n.clientIdentity.CertPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.clientIdentity.KeyPEM, 0o600))
 	runH2spec(t, c, hboneExceptions)
 }
 
 // TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
 // with an HTTP/1.1 server as the upstream.
 func TestH2specInsideATunnel(t *testing.T) {
-	n := startEnv(t, waypointSubject(t), "127.11.22", helloApp)
-	addr := n.startForwarder()
+	n := startEnv(t, waypointUnderTest(t), "127.11.22", helloApp)
+	addr := n.startTunnelForwarder()
 	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelExceptions)
 }
 

@@ -29,10 +29,10 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reached atomic.Int64
-			n := startEnvWithEdit(t, waypointSubject(t), tc.network, countingApp(&reached), removeRBACFilters,
+			n := startEnvWithEdit(t, waypointUnderTest(t), tc.network, requestCountingApp(&reached), removeRBACFilters,
 				"GOMEMLIMIT="+smallMemoryLimit)
 			memory := watchMemory(t, n)
-			stopBystander := startBystander(t, n)
+			stopBystander := startWellBehavedClient(t, n)
 			tc.attack(t, n)
 			time.Sleep(500 * time.Millisecond) // let the bystander send requests
 			stopBystander(t)

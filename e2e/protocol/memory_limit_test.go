@@ -48,16 +48,16 @@ const (
 // afterward.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithEdit(t, waypointSubject(t), "127.11.40", transferApp(t), removeRBACFilters,
+	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.40", transferApp(t), removeRBACFilters,
 		"GOMEMLIMIT="+smallMemoryLimit)
 	memory := watchMemory(t, n)
 	idle := n.openIdleTunnels(t)
 	half := n.sendPartialRequests(t)
 	slow := n.startSlowTransfers(t)
-	stop := n.startBystanders(t)
+	stop := n.startWellBehavedClients(t)
 
 	began := time.Now()
-	before := slow.progress()
+	before := slow.bytesMovedSnapshot()
 	var g errgroup.Group
 	for range largeBodiesPerKind {
 		for _, path := range []string{"/download", "/upload", "/echo"} {
@@ -86,7 +86,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Logf("beside them %d small requests, the slowest in %v", requests, worst)
 
 	for i, c := range half {
-		if err := c.finish(); err != nil {
+		if err := c.sendRemainder(); err != nil {
 			t.Errorf("half-open request %d: %v", i, err)
 			break
 		}
@@ -165,7 +165,7 @@ type partialRequest struct {
 	unsent string
 }
 
-func (u *partialRequest) finish() error {
+func (u *partialRequest) sendRemainder() error {
 	if _, err := io.WriteString(u, u.unsent); err != nil {
 		return err
 	}
@@ -203,8 +203,8 @@ type slowTransfers struct {
 }
 
 const (
-	slowChunkSize = 16 << 10
-	slowPause     = 50 * time.Millisecond
+	slowTransferChunkSize = 16 << 10
+	slowTransferPause     = 50 * time.Millisecond
 )
 
 // startSlowTransfers starts transfers in which one side is slow: a client that
@@ -219,8 +219,8 @@ func (n *testEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			reads      bool
 			pause      time.Duration
 		}{
-			{"a client that reads slowly", "/download", true, slowPause},
-			{"a client that writes slowly", "/swallow", false, slowPause},
+			{"a client that reads slowly", "/download", true, slowTransferPause},
+			{"a client that writes slowly", "/swallow", false, slowTransferPause},
 			{"a pod that writes slowly", "/slow-download", true, 0},
 			{"a pod that reads slowly", "/slow-upload", false, 0},
 		} {
@@ -230,7 +230,7 @@ func (n *testEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			s.names, s.bytesMoved = append(s.names, kind.name), append(s.bytesMoved, moved)
 			testutil.NoError(t, beginLargeTransfer(c, kind.path))
 			go func() {
-				p := bytes.Clone(bodyPattern[:slowChunkSize])
+				p := bytes.Clone(bodyPattern[:slowTransferChunkSize])
 				for {
 					var k int
 					var err error
@@ -261,7 +261,7 @@ func (s *slowTransfers) recordError(err error) {
 	}
 }
 
-func (s *slowTransfers) progress() []int64 {
+func (s *slowTransfers) bytesMovedSnapshot() []int64 {
 	out := make([]int64, len(s.bytesMoved))
 	for i, m := range s.bytesMoved {
 		out[i] = m.Load()
@@ -278,7 +278,7 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 		t.Error(err)
 	default:
 	}
-	for i, now := range s.progress() {
+	for i, now := range s.bytesMovedSnapshot() {
 		if now == before[i] {
 			t.Errorf("%s has not moved since it had %d bytes", s.names[i], now)
 		}
@@ -289,7 +289,7 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 // send small requests. One reuses a tunnel, and the other opens a new tunnel
 // for each request. The returned function stops them and returns the request
 // count and the highest latency.
-func (n *testEnv) startBystanders(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
+func (n *testEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
 	t.Helper()
 	h := n.dialHBONE()
 	var requests, worst atomic.Int64
@@ -391,7 +391,7 @@ func transferLargeBody(c message.Conn, path string) error {
 			sent <- nil
 			return
 		}
-		sent <- writePattern(c)
+		sent <- writeLargePatternBody(c)
 	}()
 	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 64<<10), nil)
 	if err != nil {
@@ -404,12 +404,12 @@ func transferLargeBody(c message.Conn, path string) error {
 		}
 		err = errors.Join(err, readErr)
 	} else {
-		err = readPattern(resp.Body)
+		err = verifyLargePatternBody(resp.Body)
 	}
 	return errors.Join(err, <-sent, resp.Body.Close())
 }
 
-func writePattern(w io.Writer) error {
+func writeLargePatternBody(w io.Writer) error {
 	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
 		if _, err := w.Write(bodyPattern[:min(left, len(bodyPattern))]); err != nil {
 			return err
@@ -418,7 +418,7 @@ func writePattern(w io.Writer) error {
 	return nil
 }
 
-func readPattern(r io.Reader) error {
+func verifyLargePatternBody(r io.Reader) error {
 	buf := make([]byte, len(bodyPattern))
 	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
 		p := buf[:min(left, len(buf))]
@@ -433,7 +433,7 @@ func readPattern(r io.Reader) error {
 }
 
 // pageLength is the size in bytes of a typical response body.
-const pageLength = 50_000
+const typicalResponseBytes = 50_000
 
 // transferApp returns a pod application that serves small responses and large
 // or slow transfers.
@@ -444,15 +444,15 @@ func transferApp(t *testing.T) func(net.Conn) {
 		_, _ = io.WriteString(w, "small")
 	})
 	mux.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(pageLength))
-		_, _ = w.Write(bodyPattern[:pageLength]) // the client detects a failure
+		w.Header().Set("Content-Length", strconv.Itoa(typicalResponseBytes))
+		_, _ = w.Write(bodyPattern[:typicalResponseBytes]) // the client detects a failure
 	})
 	mux.HandleFunc("/download", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
-		_ = writePattern(w)
+		_ = writeLargePatternBody(w)
 	})
 	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
-		if err := readPattern(r.Body); err != nil {
+		if err := verifyLargePatternBody(r.Body); err != nil {
 			_, _ = io.WriteString(w, err.Error())
 			return
 		}
@@ -468,19 +468,19 @@ func transferApp(t *testing.T) func(net.Conn) {
 		// The body must outlast the test, however slow the machine is.
 		w.Header().Set("Content-Length", strconv.Itoa(100*largeBodySize))
 		for {
-			if _, err := w.Write(bodyPattern[:slowChunkSize]); err != nil {
+			if _, err := w.Write(bodyPattern[:slowTransferChunkSize]); err != nil {
 				return
 			}
-			time.Sleep(slowPause)
+			time.Sleep(slowTransferPause)
 		}
 	})
 	mux.HandleFunc("/slow-upload", func(_ http.ResponseWriter, r *http.Request) {
-		buf := make([]byte, slowChunkSize)
+		buf := make([]byte, slowTransferChunkSize)
 		for {
 			if _, err := r.Body.Read(buf); err != nil {
 				return
 			}
-			time.Sleep(slowPause)
+			time.Sleep(slowTransferPause)
 		}
 	})
 	return appFromHandler(t, mux)

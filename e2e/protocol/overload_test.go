@@ -35,7 +35,7 @@ const overloadMaxMemory = 64 << 20 * 9 / 10
 func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {
 		name     string
-		port     testmesh.Port
+		port     testmesh.PortProtocol
 		overload func(n *testEnv) error
 	}{
 		{
@@ -58,7 +58,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			n := startEnvWithPort(t, waypointSubject(t), fmt.Sprint("127.11.", 70+i), tc.port, leanPod(t),
+			n := startEnvWithPort(t, waypointUnderTest(t), fmt.Sprint("127.11.", 70+i), tc.port, lowMemoryPod(t),
 				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
 			stopOtherClient := n.startOtherClient(t)
@@ -85,7 +85,7 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 	t.Helper()
 	id, err := n.ca.Issue("default", "other")
 	testutil.NoError(t, err)
-	from := &net.TCPAddr{IP: n.config.Pod.Next().Next().AsSlice()}
+	from := &net.TCPAddr{IP: n.config.PodIP.Next().Next().AsSlice()}
 	config := id.TLSConfig("")
 	sendOne := func(h *hbonepeer.Conn) error {
 		c, err := n.openTunnel(h)
@@ -114,7 +114,7 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 					h.Close()
 				}
 				d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout, LocalAddr: from}, Config: config}
-				raw, err := d.DialContext(t.Context(), "tcp", n.config.Address())
+				raw, err := d.DialContext(t.Context(), "tcp", n.config.HBONEAddress())
 				if err != nil {
 					failed, h = append(failed, fmt.Errorf("connection: %w", err)), nil
 					continue
@@ -141,22 +141,22 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 // a new goroutine. If together is true, do starts on all tunnels after the last
 // one has opened; otherwise it starts as soon as each tunnel is open. Rejected
 // tunnels are not retried.
-func (n *testEnv) openManyTunnels(size int, together bool, do func(message.Conn)) error {
+func (n *testEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.Conn)) error {
 	const perConn = 90
 	var mu sync.Mutex
 	var all []message.Conn
 	var g errgroup.Group
 	g.SetLimit(8)
-	for from := 0; from < size; from += perConn {
-		h, err := n.dialLeanConn()
+	for from := 0; from < count; from += perConn {
+		h, err := n.dialLowMemoryConn()
 		if err != nil {
 			return err
 		}
 		g.Go(func() error {
-			for range min(perConn, size-from) {
-				if c, err := n.openLeanTunnel(h); err == nil {
-					if !together {
-						go do(c)
+			for range min(perConn, count-from) {
+				if c, err := n.openLowMemoryTunnel(h); err == nil {
+					if !startTogether {
+						go useTunnel(c)
 					}
 					mu.Lock()
 					all = append(all, c)
@@ -167,10 +167,10 @@ func (n *testEnv) openManyTunnels(size int, together bool, do func(message.Conn)
 		})
 	}
 	err := g.Wait()
-	n.t.Logf("%d of %d tunnels are open", len(all), size)
+	n.t.Logf("%d of %d tunnels are open", len(all), count)
 	for _, c := range all {
-		if together {
-			go do(c)
+		if startTogether {
+			go useTunnel(c)
 		}
 	}
 	return err
@@ -179,7 +179,7 @@ func (n *testEnv) openManyTunnels(size int, together bool, do func(message.Conn)
 // dialLeanConn opens an HBONE connection that uses little memory in the test
 // process. Its tunnels have a receive window of 16 KiB, whereas ztunnel uses 4
 // MiB.
-func (n *testEnv) dialLeanConn() (*h2.Conn, error) {
+func (n *testEnv) dialLowMemoryConn() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (n *testEnv) dialLeanConn() (*h2.Conn, error) {
 	return c, nil
 }
 
-func (n *testEnv) openLeanTunnel(c *h2.Conn) (message.Conn, error) {
+func (n *testEnv) openLowMemoryTunnel(c *h2.Conn) (message.Conn, error) {
 	s, err := c.Open()
 	if err != nil {
 		return nil, err
@@ -221,7 +221,7 @@ func slowDownloader(path string) func(message.Conn) {
 // sendUnreadUpload sends a large request body that the pod does not read.
 func sendUnreadUpload(c message.Conn) {
 	if beginLargeTransfer(c, "/deaf") == nil {
-		_ = writePattern(c) // blocks until the test ends
+		_ = writeLargePatternBody(c) // blocks until the test ends
 	}
 }
 
@@ -236,7 +236,7 @@ func sendUnansweredRequest(c message.Conn) {
 // leanPod returns a function that starts a pod. To save memory, the pod serves
 // requests directly on its tunnels, without an HTTP server or a socket per
 // tunnel.
-func leanPod(t *testing.T) func(string, *tls.Config) {
+func lowMemoryPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
 		testutil.NoError(t, err)
@@ -250,7 +250,7 @@ func leanPod(t *testing.T) func(string, *tls.Config) {
 					return // the proxy disconnected
 				}
 				if s.WriteHead(&message.Head{Status: http.StatusOK}, false) == nil && s.Flush() == nil {
-					serveLeanTunnel(t, s.Tunnel())
+					serveHTTP1OnTunnel(t, s.Tunnel())
 				}
 			},
 			Logger: slog.New(slog.DiscardHandler), // the client side reports any resets
@@ -263,7 +263,7 @@ func leanPod(t *testing.T) func(string, *tls.Config) {
 }
 
 // serveLeanTunnel serves the HTTP/1.1 requests that arrive on tunnel.
-func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
+func serveHTTP1OnTunnel(t *testing.T, tunnel message.Conn) {
 	defer tunnel.Reset(message.Cancel) // no effect after a graceful close
 	r := bufio.NewReaderSize(tunnel, 512)
 	for {
@@ -276,7 +276,7 @@ func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
 		case "/download":
 			if _, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n",
 				largeBodySize); err == nil {
-				_ = writePattern(tunnel) // fails when the test ends
+				_ = writeLargePatternBody(tunnel) // fails when the test ends
 			}
 			return
 		case "/deaf":
@@ -296,12 +296,12 @@ func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
 
 // openStalledHandshakes opens size connections that send a TLS ClientHello and
 // never read the server's reply.
-func (n *testEnv) openStalledHandshakes(size int) error {
+func (n *testEnv) openStalledHandshakes(count int) error {
 	hello, err := clientHello(n.clientTLS)
 	if err != nil {
 		return err
 	}
-	return n.openConns(size, func(c net.Conn) error {
+	return n.openHBONEPortConns(count, func(c net.Conn) error {
 		_, err := c.Write(hello)
 		return err
 	})
@@ -309,15 +309,15 @@ func (n *testEnv) openStalledHandshakes(size int) error {
 
 // openSilentConns opens size connections that complete the TLS handshake and
 // then send nothing.
-func (n *testEnv) openSilentConns(size int) error {
-	return n.openConns(size, func(c net.Conn) error {
+func (n *testEnv) openSilentConns(count int) error {
+	return n.openHBONEPortConns(count, func(c net.Conn) error {
 		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
 	})
 }
 
 // openConns opens size TCP connections to the HBONE port and calls first on
 // each. It does not reopen connections that the proxy closes.
-func (n *testEnv) openConns(size int, first func(net.Conn) error) error {
+func (n *testEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
 	var mu sync.Mutex
 	var all []net.Conn
 	n.t.Cleanup(func() {
@@ -327,9 +327,9 @@ func (n *testEnv) openConns(size int, first func(net.Conn) error) error {
 	})
 	var g errgroup.Group
 	g.SetLimit(16)
-	for range size {
+	for range count {
 		g.Go(func() error {
-			c, err := (&net.Dialer{Timeout: defaultTimeout}).DialContext(n.t.Context(), "tcp", n.config.Address())
+			c, err := (&net.Dialer{Timeout: defaultTimeout}).DialContext(n.t.Context(), "tcp", n.config.HBONEAddress())
 			if err != nil {
 				return err
 			}
@@ -337,7 +337,7 @@ func (n *testEnv) openConns(size int, first func(net.Conn) error) error {
 			all = append(all, c)
 			mu.Unlock()
 			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
-			_ = first(c) // the proxy may have closed the connection
+			_ = onConnect(c) // the proxy may have closed the connection
 			return nil
 		})
 	}

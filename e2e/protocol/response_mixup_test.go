@@ -22,14 +22,14 @@ import (
 // client's response, while clients cancel at random and the pod responds before
 // reading the request or aborts its response.
 func TestResponsesAreNeverMixedUp(t *testing.T) {
-	n := startEnv(t, waypointSubject(t), "127.11.57", func(c net.Conn) {
+	n := startEnv(t, waypointUnderTest(t), "127.11.57", func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
 		// Runs until the process exits.
 		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveErratically)}).Serve(l)
 	})
-	stopBystander := startBystander(t, n)
-	addr := n.startForwarder().String()
+	stopBystander := startWellBehavedClient(t, n)
+	addr := n.startTunnelForwarder().String()
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, network, addr)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-var fullSize = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
+var useFullSizeTransfers = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
 
 // maxCloseDelay is the longest allowed delay between the last byte of a session
 // and its close.
@@ -32,12 +32,12 @@ const maxCloseDelay = 100 * time.Millisecond
 // later.
 func TestSessionClosesAfterLastByte(t *testing.T) {
 	sessions, size := 30, 3<<20
-	if *fullSize {
+	if *useFullSizeTransfers {
 		sessions, size = 50, 100_000_000
 	}
 	for name, tc := range map[string]struct {
 		network        string
-		port           testmesh.Port
+		port           testmesh.PortProtocol
 		app            func(net.Conn)
 		upgradeRequest string
 	}{
@@ -49,7 +49,7 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var connections atomic.Int64
-			n := startEnvWithPort(t, waypointSubject(t), tc.network, tc.port, func(addr string, config *tls.Config) {
+			n := startEnvWithPort(t, waypointUnderTest(t), tc.network, tc.port, func(addr string, config *tls.Config) {
 				startStrictPod(t, addr, config, &connections, tc.app)
 			}, removeRBACFilters)
 			c := n.dialHBONE()

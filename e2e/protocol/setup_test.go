@@ -21,24 +21,24 @@ import (
 // A testEnv is a running proxy together with the pod behind it and a client
 // identity.
 type testEnv struct {
-	t         *testing.T
-	config    testmesh.Config
-	ca        *testmesh.CA
-	client    *testmesh.Identity
-	clientTLS *tls.Config
-	proxy     proxyproc.Proxy
+	t              *testing.T
+	config         testmesh.Config
+	ca             *testmesh.CA
+	clientIdentity *testmesh.Identity
+	clientTLS      *tls.Config
+	proxy          proxyproc.Proxy
 }
 
 // startEnv starts a pod at network+".2" and a proxy at network+".3". The app
 // function serves the connections to the pod's port. The RBAC filters are
 // removed, because the behavior under test precedes authorization.
-func startEnv(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn)) *testEnv {
+func startEnv(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *testEnv {
 	t.Helper()
 	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
 }
 
 func startEnvWithEdit(
-	t *testing.T, s proxyproc.Subject, network string, app func(net.Conn),
+	t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn),
 	edit func(*testmesh.Resources), env ...string,
 ) *testEnv {
 	t.Helper()
@@ -51,7 +51,7 @@ func startEnvWithEdit(
 // function must start listening on the given address with the given TLS
 // configuration.
 func startEnvWithPod(
-	t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config),
+	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
 ) *testEnv {
 	t.Helper()
@@ -61,7 +61,7 @@ func startEnvWithPod(
 // startEnvWithPort is like startEnvWithPod but also selects the protocol of the
 // service port.
 func startEnvWithPort(
-	t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config),
+	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
 ) *testEnv {
 	t.Helper()
@@ -75,13 +75,13 @@ func startEnvWithPort(
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
-	n := &testEnv{t: t, ca: ca, client: client, clientTLS: client.TLSConfig(waypoint.SPIFFE), config: testmesh.Config{
-		Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
-		Pod:  netip.MustParseAddr(network + ".2"),
-		Edit: edit, Port: port,
+	n := &testEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE), config: testmesh.Config{
+		ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		PodIP:         netip.MustParseAddr(network + ".2"),
+		EditResources: edit, PortProtocol: port,
 	}}
 	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
-	n.proxy, err = s.Start(ctx, proxyproc.Setup{
+	n.proxy, err = s.Start(ctx, proxyproc.ProxySetup{
 		Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM,
 		ClientAddr: netip.MustParseAddr(network + ".1"), Env: env,
 	})
@@ -98,7 +98,7 @@ func startEnvWithPort(
 }
 
 func removeRBACFilters(r *testmesh.Resources) {
-	r.EachObject(func(o map[string]any) {
+	r.ForEachJSONObject(func(o map[string]any) {
 		for _, key := range []string{"filters", "http_filters"} {
 			if list, ok := o[key].([]any); ok {
 				o[key] = slices.DeleteFunc(list, func(f any) bool {
@@ -129,7 +129,7 @@ func socketPair() (near, far *net.TCPConn, err error) {
 // certificate.
 func (n *testEnv) dialTLS() (*tls.Conn, error) {
 	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: n.clientTLS}
-	c, err := d.DialContext(n.t.Context(), "tcp", n.config.Address())
+	c, err := d.DialContext(n.t.Context(), "tcp", n.config.HBONEAddress())
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func (n *testEnv) dialTLS() (*tls.Conn, error) {
 
 // startForwarder listens on 127.0.0.1, relays each accepted connection through
 // a new tunnel, and returns the listen address.
-func (n *testEnv) startForwarder() netip.AddrPort {
+func (n *testEnv) startTunnelForwarder() netip.AddrPort {
 	n.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	testutil.NoError(n.t, err)
@@ -197,7 +197,7 @@ func runTests(m *testing.M) (code int, err error) {
 	return code, os.RemoveAll(buildDir)
 }
 
-func waypointSubject(t *testing.T) proxyproc.Subject {
+func waypointUnderTest(t *testing.T) proxyproc.ProxyKind {
 	t.Helper()
 	binary, err := waypointBinary()
 	testutil.NoError(t, err)

@@ -26,28 +26,28 @@ func TestResponseFramingComparedWithEnvoy(t *testing.T) {
 func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	t.Helper()
 	x.parallelUnlessUpdating(t)
-	intro, cases := x.read(t)
+	intro, cases := x.readCases(t)
 	r := &recordingApp{}
 	n := startEnv(t, istioEnvoy(), network, r.serve)
 	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		switch {
-		case matchesColumn(got, c.wantEnvoy):
+		case matchesExpectedLines(got, c.wantEnvoy):
 		case *update:
 			c.wantEnvoy = got
 		default:
 			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
 				strings.Join(c.wantEnvoy, "\n"))
 		}
-		if ours, theirs := countForwarded(c.wantWaypoint), countForwarded(c.wantEnvoy); ours > theirs {
+		if ours, theirs := countForwardedRequests(c.wantWaypoint), countForwardedRequests(c.wantEnvoy); ours > theirs {
 			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
 		}
 	}
-	for _, problem := range r.ambiguities() {
+	for _, problem := range r.framingAmbiguities() {
 		t.Log("Envoy: ", problem)
 	}
 	if *update {
-		x.write(t, intro, cases)
+		x.writeCases(t, intro, cases)
 	}
 }
 
@@ -58,8 +58,8 @@ const mayBeLostSuffix = " (may be lost)"
 
 // matchesColumn reports whether got matches the expected lines in column. Lines
 // that end in mayBeLostSuffix are optional.
-func matchesColumn(got, column []string) bool {
-	for _, want := range column {
+func matchesExpectedLines(got, want []string) bool {
+	for _, want := range want {
 		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
 		if len(got) > 0 && got[0] == response {
 			got = got[1:]
@@ -73,9 +73,9 @@ func matchesColumn(got, column []string) bool {
 // istioEnvoy returns stock Envoy with the one relevant runtime flag from
 // Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy strips a
 // fragment from the path instead of rejecting the request.
-func istioEnvoy() proxyproc.Subject {
-	return proxyproc.Subject{Name: "envoy",
-		Start: func(ctx context.Context, s proxyproc.Setup) (proxyproc.Proxy, error) {
+func istioEnvoy() proxyproc.ProxyKind {
+	return proxyproc.ProxyKind{Name: "envoy",
+		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {
 			r, err := s.Config.Resources()
 			if err != nil {
 				return nil, err
@@ -93,7 +93,7 @@ func istioEnvoy() proxyproc.Subject {
 
 // countForwarded returns the number of result lines that describe a request
 // that reached the pod.
-func countForwarded(lines []string) (n int) {
+func countForwardedRequests(lines []string) (n int) {
 	for _, l := range lines {
 		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {
 			n++

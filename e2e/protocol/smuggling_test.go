@@ -24,9 +24,9 @@ var update = flag.Bool("update", false,
 
 // A wireCase is one test case of a caseFile.
 type wireCase struct {
-	title  string
-	source string // the verbatim lines before "----"
-	sent   []byte
+	title       string
+	sourceText  string // the verbatim lines before "----"
+	bytesToSend []byte
 	// wantWaypoint and wantEnvoy are the expected results for each proxy, one
 	// per line: first the requests that the pod received, then the responses.
 	wantWaypoint, wantEnvoy []string
@@ -40,7 +40,7 @@ type caseFile struct {
 	path string
 	// encode converts the ">" lines of a case into the bytes to send. The path
 	// argument is the unique path of the case, "/case-N/".
-	encode func(t *testing.T, source, path string) []byte
+	encodeInput func(t *testing.T, source, path string) []byte
 	// roundTrip sends b on c and returns the result lines for the responses.
 	roundTrip func(c *net.TCPConn, b []byte) []string
 	minCases  int // a file with fewer cases fails the test
@@ -51,16 +51,16 @@ type caseFile struct {
 // contain Go escapes, and "@" is replaced by the path of the case.
 var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTripHTTP1, 60}
 
-func (x *caseFile) read(t *testing.T) (intro string, cases []*wireCase) {
+func (x *caseFile) readCases(t *testing.T) (intro string, cases []*wireCase) {
 	t.Helper()
 	raw, err := os.ReadFile(x.path)
 	testutil.NoError(t, err)
 	parts := strings.Split(string(raw), "\n## ")
 	for i, part := range parts[1:] {
 		source, results, _ := strings.Cut(part, "\n----\n")
-		c := &wireCase{source: source}
+		c := &wireCase{sourceText: source}
 		c.title, _, _ = strings.Cut(source, "\n")
-		c.sent = x.encode(t, source, casePath(i))
+		c.bytesToSend = x.encodeInput(t, source, requestPathForCase(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
 				c.wantWaypoint = append(c.wantWaypoint, rest)
@@ -76,7 +76,7 @@ func (x *caseFile) read(t *testing.T) (intro string, cases []*wireCase) {
 	return parts[0], cases
 }
 
-func casePath(i int) string { return fmt.Sprintf("/case-%d/", i) }
+func requestPathForCase(i int) string { return fmt.Sprintf("/case-%d/", i) }
 
 func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 	t.Helper()
@@ -96,12 +96,12 @@ func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 	return b
 }
 
-func (x *caseFile) write(t *testing.T, intro string, cases []*wireCase) {
+func (x *caseFile) writeCases(t *testing.T, intro string, cases []*wireCase) {
 	t.Helper()
 	var b strings.Builder
 	b.WriteString(intro)
 	for _, c := range cases {
-		fmt.Fprintf(&b, "\n## %s\n----\n", c.source)
+		fmt.Fprintf(&b, "\n## %s\n----\n", c.sourceText)
 		for _, l := range c.wantWaypoint {
 			fmt.Fprintf(&b, "ours: %s\n", l)
 		}
@@ -119,9 +119,9 @@ func TestSmuggling(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.
 func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
 	x.parallelUnlessUpdating(t)
-	intro, cases := x.read(t)
+	intro, cases := x.readCases(t)
 	r := &recordingApp{}
-	n := startEnv(t, waypointSubject(t), network, r.serve)
+	n := startEnv(t, waypointUnderTest(t), network, r.serve)
 	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		if *update {
@@ -130,11 +130,11 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.wantWaypoint, "\n"))
 		}
 	}
-	for _, problem := range r.ambiguities() {
+	for _, problem := range r.framingAmbiguities() {
 		t.Error(problem)
 	}
 	if *update {
-		x.write(t, intro, cases)
+		x.writeCases(t, intro, cases)
 	}
 }
 
@@ -166,16 +166,16 @@ func sendCases(
 				return
 			}
 			defer func() { _ = far.Close() }() // closes the tunnel
-			responses[i] = roundTrip(far, c.sent)
+			responses[i] = roundTrip(far, c.bytesToSend)
 		})
 	}
 	all.Wait()
 	time.Sleep(50 * time.Millisecond) // let the last truncated bodies be recorded
 	out := make([][]string, len(cases))
 	for i := range cases {
-		out[i] = append(r.summariesFor(casePath(i)), responses[i]...)
+		out[i] = append(r.summariesFor(requestPathForCase(i)), responses[i]...)
 	}
-	for _, stray := range r.strayRequests() {
+	for _, stray := range r.requestsOutsideCases() {
 		t.Errorf("the pod got a request of no case: %s", stray)
 	}
 	return out
@@ -247,21 +247,21 @@ type receivedRequest struct {
 func (r *recordingApp) serve(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	wire := &recordingReader{r: c}
-	in := bufio.NewReader(wire)
+	buffered := bufio.NewReader(wire)
 	for {
-		from := wire.consumed(in)
-		req, err := http.ReadRequest(in)
+		from := wire.bytesConsumed(buffered)
+		req, err := http.ReadRequest(buffered)
 		if err != nil {
 			if left := wire.recorded[from:]; len(left) > 0 {
 				line, _, _ := strings.Cut(string(left), "\r\n")
-				r.add(receivedRequest{raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
+				r.recordRequest(receivedRequest{raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
 				// Without a response, the proxy would retry.
 				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 			}
 			return
 		}
 		body, err := io.ReadAll(req.Body)
-		raw := wire.recorded[from:wire.consumed(in)]
+		raw := wire.recorded[from:wire.bytesConsumed(buffered)]
 		text := fmt.Sprintf("%s %s for %s, body %q", req.Method, req.RequestURI, req.Host, body)
 		cut := err != nil
 		for _, name := range []string{"Expect", "Upgrade", "Te", "Trailer", "X-Seen"} {
@@ -269,7 +269,7 @@ func (r *recordingApp) serve(c net.Conn) {
 				text += fmt.Sprintf(", %s %q", strings.ToLower(name), strings.Join(v, "|"))
 			}
 		}
-		r.add(receivedRequest{raw: raw, summary: text, path: req.RequestURI, truncated: cut})
+		r.recordRequest(receivedRequest{raw: raw, summary: text, path: req.RequestURI, truncated: cut})
 		if cut {
 			return
 		}
@@ -279,7 +279,7 @@ func (r *recordingApp) serve(c net.Conn) {
 	}
 }
 
-func (r *recordingApp) add(x receivedRequest) {
+func (r *recordingApp) recordRequest(x receivedRequest) {
 	r.mu.Lock()
 	r.requests = append(r.requests, x)
 	r.mu.Unlock()
@@ -300,7 +300,7 @@ func (r *recordingApp) summariesFor(path string) (lines []string) {
 	return lines
 }
 
-func (r *recordingApp) strayRequests() (lines []string) {
+func (r *recordingApp) requestsOutsideCases() (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {
@@ -325,12 +325,14 @@ func (t *recordingReader) Read(p []byte) (int, error) {
 
 // consumed returns the number of bytes that have been read from in, which must
 // wrap t.
-func (t *recordingReader) consumed(in *bufio.Reader) int { return len(t.recorded) - in.Buffered() }
+func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
+	return len(t.recorded) - buffered.Buffered()
+}
 
 // ambiguities describes each received request that another server might parse
 // differently. It is not enough that net/http parsed a request: its bytes must
 // allow only one interpretation.
-func (r *recordingApp) ambiguities() (problems []string) {
+func (r *recordingApp) framingAmbiguities() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {

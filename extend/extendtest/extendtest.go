@@ -151,7 +151,7 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	info.State.Set(filter.PeerPrincipalKey, from, filter.NotShared)
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
-		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, Chains: w})
+		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, ChainResolver: w})
 	}) // the client observes how the connection ends
 	tr := &http.Transport{
 		DisableCompression: true,

@@ -22,7 +22,7 @@ func adminSources(
 
 func adminOptions(b *bootstrap.Bootstrap, log *slog.Logger) admin.Options {
 	loopback, any := "127.0.0.1", ""
-	if b.IPs[0].Is6() {
+	if b.PodIPs[0].Is6() {
 		loopback = "::1"
 	}
 	prometheus := any

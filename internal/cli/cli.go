@@ -57,7 +57,7 @@ func execute(ctx context.Context, root *cobra.Command) int {
 	fmt.Fprintln(root.ErrOrStderr(), "Error:", err)
 	var usage usageError
 	switch {
-	case authzcmd.Owns(c), errors.As(err, &usage):
+	case authzcmd.IsAuthzCommand(c), errors.As(err, &usage):
 		return 2
 	case !started:
 		fmt.Fprintf(root.ErrOrStderr(), "Run \"%s --help\" for usage.\n", c.CommandPath())
@@ -112,13 +112,13 @@ func newRootCommand(extensions ...extend.Extension) *cobra.Command {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), versionString())
 		return err
 	}
-	root.SetGlobalNormalizationFunc(normalizeFlag)
-	addGroup(root, "Try it locally", demoCommand(extensions))
-	addGroup(root, "Migrate and deploy",
+	root.SetGlobalNormalizationFunc(normalizeFilenameFlag)
+	addCommandGroup(root, "Try it locally", demoCommand(extensions))
+	addCommandGroup(root, "Migrate and deploy",
 		preflightCommand(extensions), applyCommand(), statusCommand(), canaryCommand(), deleteCommand())
-	addGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
-	addGroup(root, "Observe traffic", topCommand(), tapCommand(), dashboardCommand())
-	addGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())
+	addCommandGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
+	addCommandGroup(root, "Observe traffic", topCommand(), tapCommand(), dashboardCommand())
+	addCommandGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())
 	root.AddCommand(versionCommand())
 	root.AddCommand(releaseCommands()...)
 	return root

@@ -21,11 +21,11 @@ import (
 // certificates.
 type conformanceFlags struct {
 	conformance.Options
-	namespace, output                string
-	files                            []string
+	namespace, outputFormat          string
+	manifestFiles                    []string
 	cluster                          clusterFlags
 	waypointAddr, sourceIP           string
-	caCert, caKey                    string
+	caCertFile, caKeyFile            string
 	istioNamespace, waypointIdentity string
 	istiodAddr, adminAddr            string
 	requestsPerSecond                float64
@@ -77,11 +77,11 @@ test could not be completed.`,
 	p.BoolVar(&f.SendAll, "send-all", false, "permit any request; those that the policies allow will reach your "+
 		"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
-	p.IntVar(&f.Limit, "limit", conformance.DefaultLimit, "maximum number of requests per Service")
+	p.IntVar(&f.MaxRequestsPerService, "limit", conformance.DefaultRequestsPerService, "maximum number of requests per Service")
 	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultPerSecond, "requests per second")
-	p.StringVar(&f.OnlyID, "only", "", "send only the request with this ID")
-	p.StringVarP(&f.output, "output", "o", "text", "output format: text, json or junit")
-	p.StringArrayVarP(&f.files, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
+	p.StringVar(&f.OnlyRequestID, "only", "", "send only the request with this ID")
+	p.StringVarP(&f.outputFormat, "output", "o", "text", "output format: text, json or junit")
+	p.StringArrayVarP(&f.manifestFiles, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
 		"configuration (repeatable)")
 	p.StringVar(&f.waypointAddr, "waypoint", "",
 		"host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
@@ -89,14 +89,14 @@ test could not be completed.`,
 		"host:port of the waypoint's admin port, used to check which policy decided "+
 			"(default: use kubectl port-forward)")
 	p.StringVar(&f.sourceIP, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
-	p.StringVar(&f.caCert, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
-	p.StringVar(&f.caKey, "ca-key", "", "PEM file with the private key for --ca-cert")
+	p.StringVar(&f.caCertFile, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
+	p.StringVar(&f.caKeyFile, "ca-key", "", "PEM file with the private key for --ca-cert")
 	f.cluster.register(c)
-	complete.Values(c, "output", "text", "json", "junit")
+	complete.FlagValues(c, "output", "text", "json", "junit")
 	p.StringVar(&f.istiodAddr, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
 		"use kubectl port-forward)")
 	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
-	c.AddCommand(matrixCommand())
+	c.AddCommand(conformanceMatrixCommand())
 	p.StringVar(&f.waypointIdentity, "waypoint-identity", "",
 		"SPIFFE identity to expect from the waypoint (default: that "+
 			"of the Gateway's pods; with --waypoint, any mesh identity)")
@@ -104,10 +104,10 @@ test could not be completed.`,
 }
 
 func (f *conformanceFlags) run(cmd *cobra.Command) error {
-	if f.output != "text" && f.output != "json" && f.output != "junit" {
-		return usageError{fmt.Errorf("invalid --output %q: must be text, json or junit", f.output)}
+	if f.outputFormat != "text" && f.outputFormat != "json" && f.outputFormat != "junit" {
+		return usageError{fmt.Errorf("invalid --output %q: must be text, json or junit", f.outputFormat)}
 	}
-	if (f.caCert == "") != (f.caKey == "") {
+	if (f.caCertFile == "") != (f.caKeyFile == "") {
 		return usageError{errors.New("--ca-cert and --ca-key must be used together")}
 	}
 	for _, a := range []struct {
@@ -136,7 +136,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	}
 	out := cmd.OutOrStdout()
 	if f.dryRun || len(plan.Requests) == 0 {
-		if f.output == "json" {
+		if f.outputFormat == "json" {
 			err = printJSON(cmd, plan)
 		} else {
 			err = plan.WriteTable(out)
@@ -162,7 +162,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 		return usageError{err}
 	}
 	decisions.UpdateResults(results)
-	switch f.output {
+	switch f.outputFormat {
 	case "json":
 		err = printJSON(cmd, struct {
 			*conformance.Plan
@@ -201,26 +201,26 @@ func (f *conformanceFlags) buildPlan(
 		return nil, fmt.Errorf("--from: %w", err)
 	}
 	var set *manifest.Set
-	if len(f.files) > 0 {
-		set, err = manifest.Load(f.files, manifest.Options{Stdin: cmd.InOrStdin(), Namespace: f.namespace})
+	if len(f.manifestFiles) > 0 {
+		set, err = manifest.Load(f.manifestFiles, manifest.Options{Stdin: cmd.InOrStdin(), Namespace: f.namespace})
 	} else {
 		if err := cluster.CheckGateway(ctx, f.namespace, f.Gateway[len(f.namespace)+1:]); err != nil {
 			return nil, err
 		}
-		objects, notes, readErr := cluster.Configuration(ctx, f.namespace)
+		objects, notes, readErr := cluster.ReadPolicyObjects(ctx, f.namespace)
 		if readErr != nil {
 			return nil, readErr
 		}
 		for _, n := range notes {
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", n)
 		}
-		var sources []manifest.Source
+		var sources []manifest.SourceFile
 		for i, o := range objects {
-			sources = append(sources, manifest.Source{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
+			sources = append(sources, manifest.SourceFile{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
 		}
 		set, err = manifest.Read(sources, manifest.Options{Namespace: f.namespace})
 	}
-	if err == nil && f.caCert == "" && len(f.files) == 0 {
+	if err == nil && f.caCertFile == "" && len(f.manifestFiles) == 0 {
 		f.ServiceAccounts, err = cluster.ServiceAccounts(ctx, f.namespace)
 	}
 	if err != nil {
@@ -234,26 +234,26 @@ func (f *conformanceFlags) buildPlan(
 // addresses. Client certificates are signed with --ca-cert if that is set, and
 // by istiod otherwise.
 func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
-	c := &conformance.Client{Waypoint: f.waypointAddr, Identity: f.waypointIdentity}
+	c := &conformance.Client{Waypoint: f.waypointAddr, WaypointIdentity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error
 	if c.Waypoint == "" {
 		// Expect the Gateway's identity, so that no other proxy is tested by
 		// mistake.
-		if c.Identity == "" {
-			if c.Identity, err = cluster.WaypointIdentity(ctx, f.namespace, gateway); err != nil {
+		if c.WaypointIdentity == "" {
+			if c.WaypointIdentity, err = cluster.WaypointIdentity(ctx, f.namespace, gateway); err != nil {
 				return nil, err
 			}
 		}
-		if c.Waypoint, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
+		if c.Waypoint, err = cluster.ForwardPort(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
 			return nil, err
 		}
-		if f.adminAddr, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
+		if f.adminAddr, err = cluster.ForwardPort(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
 			return nil, err
 		}
 	}
-	if f.caCert != "" {
-		c.Issuer, err = conformance.LoadFileIssuer(f.caCert, f.caKey)
+	if f.caCertFile != "" {
+		c.Issuer, err = conformance.LoadFileIssuer(f.caCertFile, f.caKeyFile)
 		return c, err
 	}
 	istiod := &conformance.IstiodIssuer{
@@ -267,12 +267,12 @@ func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.C
 	}
 	c.Issuer, istiod.Address = istiod, f.istiodAddr
 	if istiod.Address == "" {
-		istiod.Address, err = cluster.Forward(ctx, f.istioNamespace, "service/istiod", 15012)
+		istiod.Address, err = cluster.ForwardPort(ctx, f.istioNamespace, "service/istiod", 15012)
 	}
 	return c, err
 }
 
-func matrixCommand() *cobra.Command {
+func conformanceMatrixCommand() *cobra.Command {
 	var namespace string
 	c := &cobra.Command{
 		Use:   "matrix [GATEWAY]",
@@ -280,14 +280,14 @@ func matrixCommand() *cobra.Command {
 		Long: `Print manifests that exercise every AuthorizationPolicy field and match type, for
 both ALLOW and DENY, plus one policy that targets the Gateway. Each policy has its
 own Service without pods, so test requests reach no application. All resource
-names start with "` + conformance.MatrixPrefix + `".`,
+names start with "` + conformance.MatrixNamePrefix + `".`,
 		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -
-  waypoint conformance -n shop --probe 'Service/shop/` + conformance.MatrixPrefix + `*'
+  waypoint conformance -n shop --probe 'Service/shop/` + conformance.MatrixNamePrefix + `*'
   waypoint conformance matrix -n shop | kubectl delete -f -`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fmt.Fprint(cmd.OutOrStdout(),
-				conformance.Matrix(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
+				conformance.PolicyMatrixManifests(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
 			return err
 		},
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 func dashboardCommand() *cobra.Command {
-	var f observeFlags
+	var f waypointSelectionFlags
 	var listen string
 	c := &cobra.Command{
 		Use:   "dashboard [GATEWAY]",

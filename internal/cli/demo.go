@@ -14,8 +14,8 @@ import (
 // normalizeDemoAddresses validates the --listen and --backend addresses in o
 // and rewrites them in host:port form.
 func normalizeDemoAddresses(o *demo.Options) (err error) {
-	if o.Listen != "" {
-		if o.Listen, err = parseListenAddress(o.Listen, 8080); err != nil {
+	if o.ListenAddr != "" {
+		if o.ListenAddr, err = parseListenAddress(o.ListenAddr, 8080); err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
 	}
@@ -28,7 +28,7 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 }
 
 func demoCommand(extensions []extend.Extension) *cobra.Command {
-	o := demo.Options{Extensions: extensions, Version: version, Admin: adminSources}
+	o := demo.Options{Extensions: extensions, Version: version, AdminSources: adminSources}
 	var once bool
 	var initDir string
 	c := &cobra.Command{
@@ -54,7 +54,7 @@ the complete mesh.`,
 					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory: %w", path, err)}
 				}
 			}
-			if o.Traffic && (once || initDir != "") {
+			if o.GenerateTraffic && (once || initDir != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
 			if err := normalizeDemoAddresses(&o); err != nil {
@@ -71,8 +71,8 @@ the complete mesh.`,
 			if !once {
 				return demo.Run(cmd.Context(), o)
 			}
-			err := demo.Once(cmd.Context(), o)
-			if errors.Is(err, demo.ErrUnexpected) {
+			err := demo.RunScenarioOnce(cmd.Context(), o)
+			if errors.Is(err, demo.ErrUnexpectedResponse) {
 				return exitCode(1) // the table already shows the failure
 			}
 			return err
@@ -84,11 +84,11 @@ the complete mesh.`,
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
 		"as cart=localhost:3000")
-	c.Flags().BoolVar(&o.Traffic, "traffic", false,
+	c.Flags().BoolVar(&o.GenerateTraffic, "traffic", false,
 		"run a small shop with generated requests, some denials and a failing Service")
 	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
 		"response is unexpected)")
-	c.Flags().StringVar(&o.Listen, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+
+	c.Flags().StringVar(&o.ListenAddr, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+
 		"if it is in use)")
 	c.Flags().StringVar(&o.AccessLog, "access-log", "", "write the access log to this file, for example for waypoint "+
 		"authz replay")

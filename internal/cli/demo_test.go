@@ -24,7 +24,7 @@ func TestDemoOnce(t *testing.T) {
 	defer cancel()
 	var out bytes.Buffer
 	log := filepath.Join(t.TempDir(), "access.log")
-	err := demo.Once(ctx, demo.Options{AnyPort: true, Out: &out, Version: version, Admin: adminSources, AccessLog: log})
+	err := demo.RunScenarioOnce(ctx, demo.Options{AnyPort: true, Out: &out, Version: version, AdminSources: adminSources, AccessLog: log})
 	t.Log(out.String())
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func TestDemoReload(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
-			Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources,
+			Paths: []string{dir}, AnyPort: true, Out: out, Version: version, AdminSources: adminSources,
 		})
 	}()
 	defer func() {

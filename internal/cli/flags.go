@@ -11,7 +11,7 @@ import (
 
 // normalizeFlag maps the earlier spellings of --filename to the current one, so
 // that existing scripts keep working while the help shows a single name.
-func normalizeFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+func normalizeFilenameFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if name == "file" || name == "files" {
 		return "filename"
 	}
@@ -50,7 +50,7 @@ func (f *clusterFlags) kubectlCommand() kubectl.Command {
 }
 
 // addGroup adds commands to parent under a heading in its help.
-func addGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
+func addCommandGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
 	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 	for _, c := range commands {
 		c.GroupID = title

@@ -52,14 +52,14 @@ anything differs), 2 if the input cannot be read.`,
 			} else {
 				_, err = io.WriteString(out, r.Text())
 			}
-			if _, differ, failClosed := r.Counts(); err == nil && (failClosed > 0 || strict && differ > 0) {
+			if _, differ, failClosed := r.ServiceCounts(); err == nil && (failClosed > 0 || strict && differ > 0) {
 				return exitCode(1)
 			}
 			return err
 		},
 	}
 	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
-	complete.Values(c, "output", "json")
+	complete.FlagValues(c, "output", "json")
 	c.Flags().StringArrayVarP(&files, "filename", "f", nil,
 		`config_dump file, instead of the FILE argument; "-" is standard input`)
 	c.Flags().BoolVar(&strict, "strict", false, "also exit with code 1 if a setting differs")
@@ -76,7 +76,7 @@ func checkConfigDump(in io.Reader, args []string, extensions []extend.Extension)
 		defer func() { _ = f.Close() }() // opened read-only
 		in, name = f, args[0]
 	}
-	d, err := preflight.Read(in)
+	d, err := preflight.ReadConfigDump(in)
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", name, err)
 	}

@@ -86,16 +86,16 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	if err != nil {
 		return err
 	}
-	b.Reports = append(b.Reports, ignoredSettings(b)...)
+	b.UnsupportedSettings = append(b.UnsupportedSettings, ignoredSettings(b)...)
 	logStart(log, b)
 	if b.Concurrency > 0 {
 		runtime.GOMAXPROCS(b.Concurrency)
 	}
 	memory := &containerMemory{readLimit: memlimit.FromCgroup, log: log}
-	memory.setInitialLimit()
+	memory.setInitialGCLimit()
 	enableHeapFloor()
 
-	store := identity.NewStore(identity.StoreOptions{Root: b.RootDir, Log: log, Debounce: b.FileDebounce})
+	store := identity.NewStore(identity.StoreOptions{RootDir: b.RootDir, Log: log, Debounce: b.FileDebounce})
 	defer store.Close()
 	if err := store.SetExtraAnchors(b.ExtraTrustAnchors); err != nil {
 		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
@@ -112,7 +112,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	server, err := waypoint.New(waypoint.Config{
 		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store,
 		Network:  b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
-		Registry: registry, LogDenialReasons: b.LogReasons, DisableFailureLog: b.DisableFailureLog,
+		Registry: registry, LogDenialReasons: b.LogDenialReasons, DisableFailureLog: b.DisableFailureLog,
 		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
 		DialPolicy: dialPolicy(b),
 		// A drain duration of zero in ProxyConfig means "close immediately",
@@ -130,7 +130,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
-	go memory.watch(ctx, server.SetMemoryLimit)
+	go memory.watchLimit(ctx, server.SetMemoryLimit)
 	return serveWithAdmin(ctx, server, b, level, quit, log)
 }
 
@@ -139,9 +139,9 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 // address that only this pod can reach, unless the bootstrap configuration
 // allows it.
 func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
-	r := cluster.DialPolicy{LocalAddrs: slices.Clone(b.IPs), Allowed: b.DynamicDNSAllowedRanges}
+	r := cluster.DialPolicy{ForbiddenLocalAddrs: slices.Clone(b.PodIPs), AllowedRanges: b.DynamicDNSAllowedRanges}
 	if b.NodeIP.IsValid() {
-		r.LocalAddrs = append(r.LocalAddrs, b.NodeIP)
+		r.ForbiddenLocalAddrs = append(r.ForbiddenLocalAddrs, b.NodeIP)
 	}
 	return r
 }
@@ -152,7 +152,7 @@ func serveWithAdmin(
 	ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(),
 	log *slog.Logger,
 ) error {
-	sources := adminSources(server, b.Reports, level, quit)
+	sources := adminSources(server, b.UnsupportedSettings, level, quit)
 	sources.StatsInclusion = b.Stats.Asked
 	a := admin.New(sources, adminOptions(b, log))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
@@ -194,9 +194,9 @@ func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
 
 func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 	log.Info("gowaypoint", "version", version, "go", runtime.Version())
-	log.Info("Proxy role", "type", "waypoint", "id", b.Node.GetId(), "ips", fmt.Sprint(b.IPs), "domain", b.Flags.Domain)
+	log.Info("Proxy role", "type", "waypoint", "id", b.Node.GetId(), "ips", fmt.Sprint(b.PodIPs), "domain", b.Flags.Domain)
 	log.Info("Effective config", "config", b.ProxyConfig.String())
-	for _, r := range b.Reports {
+	for _, r := range b.UnsupportedSettings {
 		l := slog.LevelInfo
 		if r.Warn {
 			l = slog.LevelWarn

@@ -80,7 +80,7 @@ func (f *rolloutFlags) readNamespace(ctx context.Context) (*rollout.NamespaceSta
 	}
 	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(), f.namespace)
 	if err == nil {
-		state.Timeout = f.timeout
+		state.PodWaitTimeout = f.timeout
 	}
 	return state, err
 }
@@ -132,13 +132,13 @@ and stops, unless you pass --force.`,
 	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
 		"Istio's Envoy image)")
-	c.Flags().StringVar(&o.Revision, "revision", "", "istiod revision that deploys the waypoint (default: that of "+
+	c.Flags().StringVar(&o.IstiodRevision, "revision", "", "istiod revision that deploys the waypoint (default: that of "+
 		"the Services' current waypoint)")
 	c.Flags().StringVar(&canary, "canary", "100%", "percentage of connections to send to the new waypoint; the rest "+
 		"use the Services' current waypoint")
 	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+
 		"IPs) or all")
-	complete.Values(c, "for", "service", "workload", "all")
+	complete.FlagValues(c, "for", "service", "workload", "all")
 	return f.registerWithConfirm(c)
 }
 
@@ -211,7 +211,7 @@ and stops, unless you pass --force.`,
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Delete(c.Context(), f.cluster.kubectlCommand(), state, args[0])
+			steps, notes, err := rollout.DeleteSteps(c.Context(), f.cluster.kubectlCommand(), state, args[0])
 			if err != nil {
 				return usageError{err}
 			}

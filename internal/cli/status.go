@@ -51,7 +51,7 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 			if wait < 0 {
 				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
 			}
-			report, err := awaitStatus(c.Context(), wait, c.ErrOrStderr(), func() (*rollout.Report, error) {
+			report, err := awaitStatus(c.Context(), wait, c.ErrOrStderr(), func() (*rollout.StatusReport, error) {
 				return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
 			})
 			if err != nil {
@@ -71,14 +71,14 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
 	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in "+
 		"progress")
-	complete.Values(c, "output", "text", "json")
+	complete.FlagValues(c, "output", "text", "json")
 	return f.register(c)
 }
 
 // awaitStatus calls check once a second until the report passes with no rollout
 // in progress, or until limit has elapsed. It returns the last report.
-func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check func() (*rollout.Report, error),
-) (*rollout.Report, error) {
+func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check func() (*rollout.StatusReport, error),
+) (*rollout.StatusReport, error) {
 	deadline, last := time.Now().Add(limit), ""
 	for {
 		report, err := check()
@@ -104,7 +104,7 @@ func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check 
 	}
 }
 
-func formatStatus(r *rollout.Report) string {
+func formatStatus(r *rollout.StatusReport) string {
 	marks := map[rollout.CheckResult]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
 	var b strings.Builder
 	for _, c := range r.Checks {

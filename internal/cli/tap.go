@@ -24,7 +24,7 @@ import (
 func tapCommand() *cobra.Command {
 	var service, path, status, client string
 	var raw bool
-	var target observeFlags
+	var target waypointSelectionFlags
 	c := &cobra.Command{
 		Use:   "tap [GATEWAY]",
 		Short: "Stream a waypoint's requests with their decisions and failure reasons",
@@ -32,7 +32,7 @@ func tapCommand() *cobra.Command {
 reason for any denial or failure. At most 100 requests per second are shown for
 each replica. The output reports how many were skipped.
 
-` + observeHelp,
+` + waypointSelectionHelp,
 		Example: `  waypoint tap -n shop --status denied
   waypoint tap -n shop cart-waypoint --service cart --json`,
 		Args: cobra.MaximumNArgs(1),
@@ -68,7 +68,7 @@ each replica. The output reports how many were skipped.
 	f.StringVar(&path, "path", "", "show only paths with this prefix")
 	f.StringVar(&status, "status", "", "show only this status (503), status class (5xx), \"denied\" or \"failed\"")
 	f.StringVar(&client, "client", "", "show only clients whose identity or address contains this text")
-	complete.Values(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
+	complete.FlagValues(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
 	f.BoolVar(&raw, "json", false, "print each request as a line of JSON")
 	return c
 }
@@ -93,7 +93,7 @@ func printTapStream(ctx context.Context, address string, raw bool, out io.Writer
 func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	return func(l *admin.TapLine) (err error) {
 		switch {
-		case l.Request == nil && l.Missed == 0:
+		case l.Request == nil && l.MissedRequests == 0:
 		case raw:
 			err = json.NewEncoder(out).Encode(l)
 		default:
@@ -107,8 +107,8 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 // result starts with a line that reports how many.
 func formatTapLine(l *admin.TapLine) string {
 	missed := ""
-	if l.Missed > 0 {
-		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.Missed)
+	if l.MissedRequests > 0 {
+		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.MissedRequests)
 	}
 	r := l.Request
 	if r == nil {

@@ -17,9 +17,9 @@ import (
 )
 
 type topOptions struct {
-	interval   time.Duration
-	once, json bool
-	maxRows    int
+	refreshInterval       time.Duration
+	printOnce, outputJSON bool
+	maxRows               int
 	// keepaliveInterval is the longest time between two samples. The waypoint
 	// stops collecting per-route statistics after 30 seconds without a sample.
 	keepaliveInterval time.Duration
@@ -27,7 +27,7 @@ type topOptions struct {
 
 func topCommand() *cobra.Command {
 	o := topOptions{keepaliveInterval: 10 * time.Second}
-	var target observeFlags
+	var target waypointSelectionFlags
 	c := &cobra.Command{
 		Use:   "top [GATEWAY]",
 		Short: "Show live traffic by route, policy and failure cause",
@@ -35,14 +35,14 @@ func topCommand() *cobra.Command {
 and failures per cause. The waypoint collects per-route statistics only while a
 client is watching, so the first figures appear after one interval.
 
-` + observeHelp,
+` + waypointSelectionHelp,
 		Example: `  waypoint top -n shop
   waypoint top -n shop cart-waypoint --once
   waypoint top -n shop --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.interval < 100*time.Millisecond {
-				return usageError{fmt.Errorf("invalid --interval %v: must be at least 100ms", o.interval)}
+			if o.refreshInterval < 100*time.Millisecond {
+				return usageError{fmt.Errorf("invalid --interval %v: must be at least 100ms", o.refreshInterval)}
 			}
 			base, err := target.adminURL(cmd, args)
 			if err != nil {
@@ -60,23 +60,23 @@ client is watching, so the first figures appear after one interval.
 	}
 	target.registerWithAdmin(c)
 	f := c.Flags()
-	f.DurationVar(&o.interval, "interval", 2*time.Second, "refresh interval")
-	f.BoolVar(&o.once, "once", false, "print the statistics for one interval and exit")
-	f.BoolVar(&o.json, "json", false, "print each interval as a line of JSON")
+	f.DurationVar(&o.refreshInterval, "interval", 2*time.Second, "refresh interval")
+	f.BoolVar(&o.printOnce, "once", false, "print the statistics for one interval and exit")
+	f.BoolVar(&o.outputJSON, "json", false, "print each interval as a line of JSON")
 	f.IntVar(&o.maxRows, "rows", 20, "maximum number of rows per table")
 	return c
 }
 
 // A sampler returns a waypoint's current cumulative traffic statistics.
-type sampler func(context.Context) (*admin.TopSnapshot, error)
+type trafficSampler func(context.Context) (*admin.TopSnapshot, error)
 
 // run prints the statistics of each interval until ctx is canceled.
-func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) error {
+func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampler) error {
 	before, err := sample(ctx)
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(o.interval)
+	tick := time.NewTicker(o.refreshInterval)
 	defer tick.Stop()
 	keepalive := time.NewTicker(o.keepaliveInterval)
 	defer keepalive.Stop()
@@ -99,7 +99,7 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 		}
 		w := top.NewWindow(before, now)
 		before = now
-		if err := o.printWindow(out, &w); err != nil || o.once {
+		if err := o.printWindow(out, &w); err != nil || o.printOnce {
 			return err
 		}
 	}
@@ -107,17 +107,17 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 
 // clearScreen is the ANSI escape sequence that moves the cursor to the top left
 // and clears the screen.
-const clearScreen = "\x1b[H\x1b[2J"
+const clearScreenSequence = "\x1b[H\x1b[2J"
 
 func (o *topOptions) printWindow(out io.Writer, w *top.Window) error {
-	if o.json {
+	if o.outputJSON {
 		return json.NewEncoder(out).Encode(w)
 	}
 	text := w.Table(o.maxRows)
 	switch {
-	case o.once:
+	case o.printOnce:
 	case isTerminal(out):
-		text = clearScreen + text
+		text = clearScreenSequence + text
 	default:
 		text += "\n"
 	}
@@ -135,7 +135,7 @@ func isTerminal(w io.Writer) bool {
 }
 
 // adminSampler returns a sampler for a single admin port.
-func adminSampler(base string) sampler {
+func adminSampler(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopSnapshot, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError

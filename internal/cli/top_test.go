@@ -39,7 +39,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	out := &syncBuffer{}
 	done := make(chan error, 1)
 	go func() {
-		done <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, Admin: adminSources})
+		done <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, AdminSources: adminSources})
 	}()
 	defer func() {
 		cancel()
@@ -77,7 +77,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		"--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)
 	}
-	if len(w.Routes) != 1 || w.Seconds < 0.4 {
+	if len(w.Routes) != 1 || w.DurationSeconds < 0.4 {
 		t.Fatalf("%+v", w)
 	}
 	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 ||
@@ -85,8 +85,8 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		r.P50 <= 0 || r.P99 < r.P50 || r.Rate < 1 {
 		t.Errorf("%+v", r)
 	}
-	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].InWindow == 0 ||
-		p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].InWindow == 0 {
+	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].DecisionsInWindow == 0 ||
+		p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].DecisionsInWindow == 0 {
 		t.Errorf("%+v", p)
 	}
 
@@ -123,7 +123,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 		_, _ = w.Write([]byte("{}"))
 	}))
 	defer s.Close()
-	o := topOptions{interval: time.Hour, once: true, keepaliveInterval: 50 * time.Millisecond}
+	o := topOptions{refreshInterval: time.Hour, printOnce: true, keepaliveInterval: 50 * time.Millisecond}
 	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ func versionCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
-	complete.Values(c, "output", "json")
+	complete.FlagValues(c, "output", "json")
 	c.Flags().BoolVarP(&short, "short", "s", false, "print only the version number")
 	return c
 }

@@ -66,8 +66,8 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 	// The currently compiled configuration may not include the last resource
 	// yet. The next version, if there is one, does.
 	defer func() { s.activeMesh.Store(s.mesh.Load()) }()
-	version := s.server.CompiledConfig().Version
-	for end := time.Now().Add(compileTimeout); time.Now().Before(end) && s.server.CompiledConfig().Version == version; {
+	version := s.waypointServer.CompiledConfig().Version
+	for end := time.Now().Add(compileTimeout); time.Now().Before(end) && s.waypointServer.CompiledConfig().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
 	s.warnAboutPlugins()
@@ -78,7 +78,7 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 // pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
 // demo would otherwise run without the filter and without any message.
 func (s *environment) warnAboutPlugins() {
-	report := s.server.Report()
+	report := s.waypointServer.SupportReport()
 	var texts []string
 	for _, note := range report.Notes {
 		texts = append(texts, note.Text)
@@ -101,7 +101,7 @@ func (s *environment) warnAboutPlugins() {
 // if the waypoint has rejected a resource since the last update.
 func (s *environment) pendingResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
-		snap := s.server.XDS().Snapshot(t)
+		snap := s.waypointServer.XDS().Snapshot(t)
 		if snap.LastError != "" && snap.LastErrorTime.After(s.publishTime) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}
@@ -109,10 +109,10 @@ func (s *environment) pendingResource() (string, error) {
 		for _, e := range snap.Entries {
 			got[e.Name] = e
 		}
-		if len(got) != len(s.resources[t]) {
-			return fmt.Sprintf("%s: got %d resources, expected %d", t, len(got), len(s.resources[t])), nil
+		if len(got) != len(s.xdsResources[t]) {
+			return fmt.Sprintf("%s: got %d resources, expected %d", t, len(got), len(s.xdsResources[t])), nil
 		}
-		for name, want := range s.resources[t] {
+		for name, want := range s.xdsResources[t] {
 			e := got[name]
 			if e.Accepted == nil {
 				return name, nil

@@ -50,9 +50,9 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	if err != nil || clientErr != nil {
 		return // the mesh has no Service or no client
 	}
-	finder := &exampleFinder{mesh: m, service: service, port: port}
+	finder := &exampleRequestFinder{mesh: m, service: service, port: port}
 	allowed := finder.find(defaultPod, true)
-	for _, other := range podsClientsFirst(m) {
+	for _, other := range podsWithClientsFirst(m) {
 		if allowed == nil && other != defaultPod {
 			allowed = finder.find(other, true)
 		}
@@ -68,7 +68,7 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	}
 	line("allowed", allowed)
 	line("denied", finder.find(defaultPod, false))
-	for _, other := range podsClientsFirst(m) {
+	for _, other := range podsWithClientsFirst(m) {
 		if e := finder.find(other, true); e != nil && other.Account != allowed.client.Account {
 			e.explicitClient = true
 			line("as another service account", e)
@@ -79,7 +79,7 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 		if other == service || len(other.Ports) == 0 || len(m.Endpoints(other)) == 0 {
 			continue
 		}
-		to := &exampleFinder{mesh: m, service: other, port: other.Ports[0].Number}
+		to := &exampleRequestFinder{mesh: m, service: other, port: other.Ports[0].Number}
 		if e := to.find(defaultPod, true); e != nil {
 			e.service = other.Name + "." + other.Namespace
 			line("to another service", e)
@@ -90,7 +90,7 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 
 // podsClientsFirst returns all pods of m, starting with those that back no
 // Service.
-func podsClientsFirst(m *manifests.Mesh) []*manifests.Pod {
+func podsWithClientsFirst(m *manifests.Mesh) []*manifests.Pod {
 	serves := map[*manifests.Pod]bool{}
 	for _, s := range m.Services {
 		for _, p := range m.Endpoints(s) {

@@ -106,7 +106,7 @@ func startConformanceDemo(t *testing.T) *environment {
 
 func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
 		manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
-		Waypoint: "10.245.0.1:15008", Identity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
+		Waypoint: "10.245.0.1:15008", WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
 			return s.network.DialFrom(ctx, testSourceIP, to)
 		},

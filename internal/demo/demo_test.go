@@ -21,7 +21,7 @@ import (
 func testOptions(out *bytes.Buffer) Options {
 	return Options{
 		AnyPort: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
-		Admin: func(s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func()) admin.Sources {
+		AdminSources: func(s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func()) admin.Sources {
 			return admin.Sources{Proxy: s, LogLevel: level}
 		},
 	}
@@ -34,7 +34,7 @@ func TestOnceReportsUnexpectedResponses(t *testing.T) {
 	wrong[3].wantDetails = "rbac_access_denied_matched_policy[another]"
 	var out bytes.Buffer
 	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", probes: wrong}})
-	if !errors.Is(err, ErrUnexpected) {
+	if !errors.Is(err, ErrUnexpectedResponse) {
 		t.Errorf("error %v", err)
 	}
 	for _, want := range []string{
@@ -120,7 +120,7 @@ func (s *environment) sendTCPLine(ctx context.Context, t *testing.T, account str
 	}
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
 	identity := manifests.Account(mesh.Waypoint).Principal()
-	c, err := s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), identity, target.String())
+	c, err := s.clientNode.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), identity, target.String())
 	if err != nil {
 		return "", err
 	}

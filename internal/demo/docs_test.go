@@ -92,7 +92,7 @@ func TestMetricsPageIsComplete(t *testing.T) {
 // variable appears in the documentation.
 func TestSettingsAreDocumented(t *testing.T) {
 	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
-	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypointenv.go")
+	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypoint_env_vars.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,13 +39,13 @@ type Options struct {
 	Paths []string
 	// Traffic replaces the embedded manifests with a small shop, and makes
 	// [Run] generate requests.
-	Traffic bool
+	GenerateTraffic bool
 	// Backends maps a Service, as <name> or <name>.<namespace>, to the
 	// host:port of a user's server that replaces the demo's backend.
 	Backends map[string]string
 	// Listen is the address for test requests. The default is 127.0.0.1:8080,
 	// or a free port if that one is in use.
-	Listen string
+	ListenAddr string
 	// AnyPort makes all listeners use free ports instead of the well-known
 	// ones.
 	AnyPort bool
@@ -63,7 +63,7 @@ type Options struct {
 	Version string
 	// Admin returns the data sources for the admin endpoints, as in "waypoint
 	// proxy".
-	Admin func(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources
+	AdminSources func(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources
 }
 
 // An environment holds all running components of the demo.
@@ -74,25 +74,25 @@ type environment struct {
 	logFile  string
 	logLevel slog.LevelVar // level of logFile, set through /logging
 
-	ca           *ca.CA
-	issuer       *jwtIssuer
-	controlPlane *controlplane.Server
-	network      *node.Network
-	client       *node.Client
-	destination  *node.Destination
-	server       *waypoint.Server
-	admin        *admin.Server
-	collector    *spanCollector
-	requestLog   *requestLog
-	frontend     *frontend
+	ca              *ca.CA
+	issuer          *jwtIssuer
+	controlPlane    *controlplane.Server
+	network         *node.Network
+	clientNode      *node.Client
+	destinationNode *node.Destination
+	waypointServer  *waypoint.Server
+	admin           *admin.Server
+	collector       *spanCollector
+	requestLog      *requestLog
+	frontend        *frontend
 
-	mesh        atomic.Pointer[manifests.Mesh]
-	activeMesh  atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
-	resources   controlplane.Resources
-	publishTime time.Time     // when resources were published
-	ready       chan struct{} // closed once the waypoint is configured
-	podIP       netip.Addr    // IP address of the waypoint pod
-	closers     []func()      // in start order
+	mesh         atomic.Pointer[manifests.Mesh]
+	activeMesh   atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
+	xdsResources controlplane.Resources
+	publishTime  time.Time     // when resources were published
+	ready        chan struct{} // closed once the waypoint is configured
+	podIP        netip.Addr    // IP address of the waypoint pod
+	closers      []func()      // in start order
 }
 
 // startEnvironment starts all components of the demo and waits until the
@@ -134,9 +134,9 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	if err := s.startControlPlane(ctx); err != nil {
 		return s, err
 	}
-	s.client = node.NewClient(s.ca, s.network)
-	s.destination = node.NewDestination(s.ca, s.network, s.log)
-	s.closers = append(s.closers, s.destination.Close)
+	s.clientNode = node.NewClient(s.ca, s.network)
+	s.destinationNode = node.NewDestination(s.ca, s.network, s.log)
+	s.closers = append(s.closers, s.destinationNode.Close)
 	if err := s.publishMesh(mesh); err != nil {
 		return s, err
 	}
@@ -145,7 +145,7 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	}
 	// Close the client before the waypoint, so that the drain has no
 	// connections to wait for.
-	s.closers = append(s.closers, s.client.Close)
+	s.closers = append(s.closers, s.clientNode.Close)
 	if s.requestLog, err = newRequestLog(s.accessLogPath()); err != nil {
 		return s, err
 	}
@@ -221,7 +221,7 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
-		AccessLog: s.accessLogPath(), Collector: s.collector.addr(), JWKS: s.issuer.jwks,
+		AccessLogPath: s.accessLogPath(), TraceCollectorAddr: s.collector.addr(), JWKS: s.issuer.jwks,
 	})
 	if err != nil {
 		return err
@@ -230,11 +230,11 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	if err != nil {
 		return err
 	}
-	if err := s.destination.Sync(mesh.Pods, backends); err != nil {
+	if err := s.destinationNode.SyncPods(mesh.Pods, backends); err != nil {
 		return err
 	}
 	s.mesh.Store(mesh)
-	s.resources, s.publishTime = resources, time.Now()
+	s.xdsResources, s.publishTime = resources, time.Now()
 	return s.controlPlane.Set(resources)
 }
 
@@ -270,19 +270,19 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
 				s.controlPlane.Addr()),
 		},
-		RootDir: s.dir, Version: s.opts.Version, Interfaces: func() ([]net.Addr, error) { return nil, nil },
+		RootDir: s.dir, Version: s.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	})
 	if err != nil {
 		return err
 	}
-	store := identity.NewStore(identity.StoreOptions{Root: b.RootDir, Log: s.log})
+	store := identity.NewStore(identity.StoreOptions{RootDir: b.RootDir, Log: s.log})
 	b.Identity.Log = s.log
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
 	}
 	token := s.ca.NewToken(account.Principal())
-	s.server, err = waypoint.New(waypoint.Config{
+	s.waypointServer, err = waypoint.New(waypoint.Config{
 		Node: b.Node, IdentitySource: source, Secrets: store, Logger: s.log,
 		XDS: xdsclient.Config{
 			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
@@ -302,7 +302,7 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	var wg sync.WaitGroup
 	s.closers = append(s.closers, func() { stop(); wg.Wait(); store.Close() })
 	wg.Go(func() {
-		if err := s.server.Run(run); err != nil {
+		if err := s.waypointServer.Run(run); err != nil {
 			s.log.Error("waypoint stopped", "error", err)
 		}
 	})
@@ -313,7 +313,7 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // where they are free.
 func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
-	s.admin = admin.New(s.opts.Admin(s.server, b.Reports, &s.logLevel, quit), admin.Options{
+	s.admin = admin.New(s.opts.AdminSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit), admin.Options{
 		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
 		PrometheusAddr: addr(b.Ports.Prometheus),
 		Logger:         s.log,
@@ -369,7 +369,7 @@ func (s *environment) waitUntilReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
-		err := s.server.Ready()
+		err := s.waypointServer.Ready()
 		if err == nil {
 			return s.waitUntilActive(ctx)
 		}

@@ -91,7 +91,7 @@ func shortRuleName(key string) string {
 // authzRequest converts x to a request that package authz can evaluate.
 func (x *requestRecord) authzRequest() (*authz.Request, error) {
 	q := query.Query{
-		Source: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri,
+		ClientIdentity: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri,
 		Claims: x.claims, Port: x.port,
 		DestinationIP: x.service.VIP, SourceIP: x.client.IP, RemoteIP: x.client.IP,
 	}
@@ -100,5 +100,5 @@ func (x *requestRecord) authzRequest() (*authz.Request, error) {
 			q.Headers = append(q.Headers, query.Header{Name: name, Value: v})
 		}
 	}
-	return q.Request(pathnorm.Base)
+	return q.ToAuthzRequest(pathnorm.Base)
 }

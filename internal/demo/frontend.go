@@ -53,7 +53,7 @@ type transportKey struct {
 }
 
 func newFrontend(s *environment) (*frontend, error) {
-	l, err := s.listen(s.opts.Listen, defaultListenAddr)
+	l, err := s.listen(s.opts.ListenAddr, defaultListenAddr)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for requests: %w", err)
 	}
@@ -130,7 +130,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p.Out.Host = x.host
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			x.status, x.instance = resp.StatusCode, resp.Header.Get(node.InstanceHeader)
+			x.status, x.respondingPod = resp.StatusCode, resp.Header.Get(node.InstanceHeader)
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
@@ -165,7 +165,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				InsecureSkipVerify: true,
 			}, // the backend is the demo's or the user's
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				conn, err := s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
+				conn, err := s.clientNode.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
 				if err != nil {
 					return nil, err
 				}
@@ -276,7 +276,7 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 // do not name one. It is the first Service that a policy targets, or else the
 // first Service. The user's Services take precedence over the built-in ones.
 func defaultServiceName(m *manifests.Mesh) string {
-	all := slices.DeleteFunc(slices.Clone(m.Services), func(s *manifests.Service) bool { return s.Demo })
+	all := slices.DeleteFunc(slices.Clone(m.Services), func(s *manifests.Service) bool { return s.BuiltIn })
 	if len(all) == 0 {
 		all = m.Services
 	}

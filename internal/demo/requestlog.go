@@ -16,33 +16,33 @@ import (
 // A requestRecord describes one request, both as the client saw it and as the
 // waypoint logged it.
 type requestRecord struct {
-	start     time.Time
-	client    *manifests.Pod
-	service   *manifests.Service
-	port      uint16
-	method    string
-	host      string
-	uri       string
-	header    map[string][]string
-	claims    map[string]any  // claims of the token that the demo signed
-	mesh      *manifests.Mesh // the configuration that was active
-	requestID string
-	status    int
-	instance  string // the pod that responded, if any
-	latency   time.Duration
-	err       error
-	logEntry  accessLogEntry
+	start         time.Time
+	client        *manifests.Pod
+	service       *manifests.Service
+	port          uint16
+	method        string
+	host          string
+	uri           string
+	header        map[string][]string
+	claims        map[string]any  // claims of the token that the demo signed
+	mesh          *manifests.Mesh // the configuration that was active
+	requestID     string
+	status        int
+	respondingPod string // the pod that responded, if any
+	latency       time.Duration
+	err           error
+	logEntry      accessLogEntry
 }
 
 // An accessLogEntry holds the fields of the waypoint's access log that the demo
 // prints.
 type accessLogEntry struct {
-	ID      string `json:"request_id"`
-	Details string `json:"details"`
-	Flags   string `json:"flags"`
-	Route   string `json:"route"`
-	Failure string `json:"failure"` // the reason, if the request failed
-	Hint    string `json:"look_at"`
+	RequestID           string `json:"request_id"`
+	ResponseCodeDetails string `json:"details"`
+	ResponseFlags       string `json:"flags"`
+	Route               string `json:"route"`
+	Failure             string `json:"failure"` // the reason, if the request failed
+	Hint                string `json:"look_at"`
 }
 
 // A requestLog matches the requests that the client saw with the waypoint's
@@ -97,7 +97,7 @@ func (l *requestLog) tailAccessLog() {
 			}
 			rest = after
 			var e accessLogEntry
-			if json.Unmarshal(line, &e) == nil && e.ID != "" {
+			if json.Unmarshal(line, &e) == nil && e.RequestID != "" {
 				l.addLogEntry(e)
 			}
 		}
@@ -121,7 +121,7 @@ func requestIDKey(id string) string {
 func (l *requestLog) addLogEntry(e accessLogEntry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := requestIDKey(e.ID)
+	key := requestIDKey(e.RequestID)
 	if x := l.pendingRequests[key]; x != nil {
 		delete(l.pendingRequests, key)
 		x.logEntry = e
@@ -182,16 +182,16 @@ func (x *requestRecord) format(explanation string) string {
 	switch {
 	case x.err != nil:
 		fmt.Fprintf(&b, "→ failed: %v", x.err)
-	case strings.HasPrefix(x.logEntry.Details, "rbac_access_denied"):
-		fmt.Fprintf(&b, "→ %d DENIED  %s", x.status, x.logEntry.Details)
+	case strings.HasPrefix(x.logEntry.ResponseCodeDetails, "rbac_access_denied"):
+		fmt.Fprintf(&b, "→ %d DENIED  %s", x.status, x.logEntry.ResponseCodeDetails)
 	default:
 		fmt.Fprintf(&b, "→ %d", x.status)
-		if x.instance != "" {
-			fmt.Fprintf(&b, " from %s", x.instance)
+		if x.respondingPod != "" {
+			fmt.Fprintf(&b, " from %s", x.respondingPod)
 		}
-		fmt.Fprintf(&b, "  %s", x.logEntry.Details)
-		if x.logEntry.Flags != "" && x.logEntry.Flags != "-" {
-			fmt.Fprintf(&b, " (%s)", x.logEntry.Flags)
+		fmt.Fprintf(&b, "  %s", x.logEntry.ResponseCodeDetails)
+		if x.logEntry.ResponseFlags != "" && x.logEntry.ResponseFlags != "-" {
+			fmt.Fprintf(&b, " (%s)", x.logEntry.ResponseFlags)
 		}
 		if x.logEntry.Route != "" && x.logEntry.Route != "default" {
 			fmt.Fprintf(&b, "  route %s", x.logEntry.Route)

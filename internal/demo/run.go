@@ -30,7 +30,7 @@ func Run(ctx context.Context, o Options) error {
 	// soon as it appears.
 	s.printBanner(o.Out)
 	s.printNotes(notes)
-	if o.Traffic {
+	if o.GenerateTraffic {
 		defer s.startTraffic(ctx)()
 	}
 	for {

@@ -41,7 +41,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	}
 
 	own := []manifests.File{{Name: "policy.yaml", Data: []byte(selectorPolicy("curl"))}}
-	files, _ := manifests.Complete(own, mustDefaultManifests(t))
+	files, _ := manifests.CompleteWithDefaults(own, mustDefaultManifests(t))
 	testutil.NoError(t, s.applyManifests(t.Context(), files))
 	for range 10 {
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {
@@ -166,7 +166,7 @@ spec:
 
 func TestGeneratedTrafficHasDenialsAndFailures(t *testing.T) {
 	o := testOptions(&bytes.Buffer{})
-	o.Traffic = true
+	o.GenerateTraffic = true
 	s, _ := startWithManifests(t, o, nil)
 	if warnings := s.mesh.Load().Warnings; len(warnings) > 0 {
 		t.Errorf("unexpected warnings: %q", warnings)
@@ -174,14 +174,14 @@ func TestGeneratedTrafficHasDenialsAndFailures(t *testing.T) {
 	defer s.startTraffic(context.Background())()
 	testutil.Eventually(t, "a denial and a failure", func() error {
 		var allowed, denied uint64
-		for labels, n := range s.server.Registry().Decisions.All {
+		for labels, n := range s.waypointServer.Registry().Decisions.All {
 			if labels.Result() == "denied" {
 				denied += n
 			} else {
 				allowed += n
 			}
 		}
-		failed, _ := json.Marshal(s.server.Failures().All())
+		failed, _ := json.Marshal(s.waypointServer.FailureLog().FailureGroups())
 		if allowed == 0 || denied == 0 || !bytes.Contains(failed, []byte("payments-canary")) {
 			return fmt.Errorf("%d allowed, %d denied, failures: %s", allowed, denied, failed)
 		}

@@ -22,7 +22,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := testOptions(&bytes.Buffer{})
-	o.Listen = l.Addr().String()
+	o.ListenAddr = l.Addr().String()
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 		responded := make(chan error, 1)
 		go func() {
 			for end := time.Now().Add(20 * time.Second); ; {
-				resp, err := http.Get("http://" + o.Listen + "/hello")
+				resp, err := http.Get("http://" + o.ListenAddr + "/hello")
 				if err == nil {
 					_ = resp.Body.Close()
 					if resp.StatusCode != http.StatusOK {
@@ -180,7 +180,7 @@ func parseCurlArgs(line, address string) (method, path string, header map[string
 // TestDefaultDestinationPrefersUserService verifies that a request that names
 // no Service goes to one of the user's Services instead of a built-in one.
 func TestDefaultDestinationPrefersUserService(t *testing.T) {
-	files, _ := manifests.Complete([]manifests.File{
+	files, _ := manifests.CompleteWithDefaults([]manifests.File{
 		{
 			Name: "own.yaml", Data: []byte(
 				"apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n"),

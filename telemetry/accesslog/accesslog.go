@@ -30,18 +30,18 @@ const defaultFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PAT
 // TCP proxy or listener. It is immutable and safe for concurrent use. A nil
 // *Logs logs nothing.
 type Logs struct {
-	loggers []filteredSink
-	wanted  telemetry.Details
+	loggers         []filteredSink
+	requiredDetails telemetry.Details
 }
 
 type filteredSink struct {
-	filter filter // nil matches every record
-	sink   sink
+	filter recordFilter // nil matches every record
+	sink   logSink
 }
 
 // A sink writes records to one destination. Its log method must not block or
 // retain the record.
-type sink interface {
+type logSink interface {
 	log(r *telemetry.Record)
 }
 
@@ -65,7 +65,7 @@ type Outputs struct {
 // but a reported gap in the log is better than an outage.
 func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
-	o.Partial, o.Want = true, func(d telemetry.Details) { logs.wanted |= d }
+	o.Partial, o.Want = true, func(d telemetry.Details) { logs.requiredDetails |= d }
 	if o.CEL == nil {
 		o.CEL = cel.NewEnv(nil)
 	}
@@ -95,7 +95,7 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 
 // compileSink compiles the typed_config of l into a sink. It returns a nil sink
 // and a nil error if the logger type is not supported.
-func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any)) (sink, error) {
+func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any)) (logSink, error) {
 	config := l.GetTypedConfig()
 	isType := func(m proto.Message) bool { return config.MessageIs(m) }
 	file, stdout, stderr := &filev3.FileAccessLog{}, &streamv3.StdoutAccessLog{}, &streamv3.StderrAccessLog{}
@@ -103,38 +103,38 @@ func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report
 		&otelv3.OpenTelemetryAccessLogConfig{}
 	switch {
 	case isType(file):
-		return unmarshalAndCompile(config, file, func() (sink, error) {
+		return unmarshalAndCompile(config, file, func() (logSink, error) {
 			line, err := compileFileFormat(file, o)
 			return out.newLineSink(file.GetPath(), line, err)
 		})
 	case isType(stdout):
-		return unmarshalAndCompile(config, stdout, func() (sink, error) {
+		return unmarshalAndCompile(config, stdout, func() (logSink, error) {
 			line, err := compileLogFormat(stdout.GetLogFormat(), o)
 			return out.newLineSink("/dev/stdout", line, err)
 		})
 	case isType(stderr):
-		return unmarshalAndCompile(config, stderr, func() (sink, error) {
+		return unmarshalAndCompile(config, stderr, func() (logSink, error) {
 			line, err := compileLogFormat(stderr.GetLogFormat(), o)
 			return out.newLineSink("/dev/stderr", line, err)
 		})
 	case isType(http):
-		return unmarshalAndCompile(config, http, func() (sink, error) {
+		return unmarshalAndCompile(config, http, func() (logSink, error) {
 			return out.Services.compileALSSink(http, false, o, report)
 		})
 	case isType(tcp):
-		return unmarshalAndCompile(config, tcp, func() (sink, error) {
+		return unmarshalAndCompile(config, tcp, func() (logSink, error) {
 			return out.Services.compileALSSink(&grpcv3.HttpGrpcAccessLogConfig{CommonConfig: tcp.GetCommonConfig()},
 				true, o, report)
 		})
 	case isType(otel):
-		return unmarshalAndCompile(config, otel, func() (sink, error) {
+		return unmarshalAndCompile(config, otel, func() (logSink, error) {
 			return out.Services.compileOTLPSink(otel, o, report)
 		})
 	}
 	return nil, nil
 }
 
-func unmarshalAndCompile(config *anypb.Any, m proto.Message, compile func() (sink, error)) (sink, error) {
+func unmarshalAndCompile(config *anypb.Any, m proto.Message, compile func() (logSink, error)) (logSink, error) {
 	if err := config.UnmarshalTo(m); err != nil {
 		return nil, err
 	}
@@ -147,7 +147,7 @@ type lineSink struct {
 	file       *File
 }
 
-func (o *Outputs) newLineSink(path string, line format.Line, err error) (sink, error) {
+func (o *Outputs) newLineSink(path string, line format.Line, err error) (logSink, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0
 	}
-	return l.wanted
+	return l.requiredDetails
 }
 
 // Empty reports whether l has no loggers, in which case the caller can skip

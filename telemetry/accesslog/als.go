@@ -62,7 +62,7 @@ func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) 
 // true.
 func (s *Services) compileALSSink(
 	config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any),
-) (sink, error) {
+) (logSink, error) {
 	common := config.GetCommonConfig()
 	tags, err := customtag.Compile(common.GetCustomTags(), o, report)
 	if err != nil {

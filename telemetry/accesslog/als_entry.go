@@ -26,7 +26,7 @@ import (
 func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav3.HTTPAccessLogEntry {
 	header := func(name string) string { v, _ := r.RequestHeader(name); return v }
 	e := &datav3.HTTPAccessLogEntry{
-		CommonProperties: commonProperties(r, c.GetCommonConfig()),
+		CommonProperties: commonEntryProperties(r, c.GetCommonConfig()),
 		Request: &datav3.HTTPRequestProperties{
 			RequestMethod: requestMethodProto(header(":method")), Scheme: cloneValidUTF8(header(":scheme")),
 			Authority: cloneValidUTF8(header(":authority")),
@@ -64,12 +64,12 @@ func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav
 // would send to an access log service.
 func newTCPEntry(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *datav3.TCPAccessLogEntry {
 	return &datav3.TCPAccessLogEntry{
-		CommonProperties:     commonProperties(r, c),
+		CommonProperties:     commonEntryProperties(r, c),
 		ConnectionProperties: &datav3.ConnectionProperties{ReceivedBytes: r.BytesReceived, SentBytes: r.BytesSent},
 	}
 }
 
-func commonProperties(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *datav3.AccessLogCommon {
+func commonEntryProperties(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *datav3.AccessLogCommon {
 	p := &datav3.AccessLogCommon{
 		DownstreamRemoteAddress:       addressProto(r.DownstreamRemote),
 		DownstreamLocalAddress:        addressProto(r.DownstreamLocal),

@@ -94,7 +94,7 @@ func (f *Files) Open(path string) (*File, error) {
 		return file, err
 	}
 	file := &File{
-		owner: f, path: path, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}),
+		owner: f, path: path, flushRequested: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}),
 	}
 	opened := make(chan error, 1)
 	go func() { opened <- file.reopen() }()
@@ -112,7 +112,7 @@ func (f *Files) Open(path string) (*File, error) {
 		if first != nil {
 			return first, nil
 		}
-		return nil, closedError(path)
+		return nil, filesClosedError(path)
 	}
 	f.byPath[path] = file
 	go file.flushLoop()
@@ -123,12 +123,12 @@ func (f *Files) lookup(path string) (*File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
-		return nil, closedError(path)
+		return nil, filesClosedError(path)
 	}
 	return f.byPath[path], nil
 }
 
-func closedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
+func filesClosedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
 
 // Stdout returns a buffered writer for /dev/stdout. Each Write must contain
 // exactly one complete line. Writes never block; a line that does not fit in
@@ -209,8 +209,8 @@ type File struct {
 	out    io.Writer
 	osFile *os.File // nil for stdout and stderr
 
-	wake       chan struct{}
-	quit, done chan struct{}
+	flushRequested chan struct{}
+	quit, done     chan struct{}
 }
 
 // flushThreshold is the number of buffered bytes above which a file is flushed
@@ -239,7 +239,7 @@ func (f *File) write(line []byte) {
 
 func (f *File) requestFlush() {
 	select {
-	case f.wake <- struct{}{}:
+	case f.flushRequested <- struct{}{}:
 	default: // a flush is already requested
 	}
 }
@@ -255,7 +255,7 @@ func (f *File) flushLoop() {
 	for {
 		select {
 		case <-tick.C:
-		case <-f.wake:
+		case <-f.flushRequested:
 		case <-f.quit:
 			f.mu.Lock()
 			f.closed = true
@@ -265,7 +265,7 @@ func (f *File) flushLoop() {
 			return
 		}
 		spare = f.flush(spare)
-		f.reportLost()
+		f.reportDroppedLines()
 	}
 }
 
@@ -282,7 +282,7 @@ func (f *File) closeOSFile() {
 // reportLost passes the number of lines dropped since the last report to the
 // [Files.OnLost] callback. It is called after a flush, when the buffer has
 // space again.
-func (f *File) reportLost() {
+func (f *File) reportDroppedLines() {
 	f.mu.Lock()
 	lost := f.lostLines
 	f.lostLines = 0

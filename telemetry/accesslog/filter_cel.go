@@ -9,7 +9,7 @@ import (
 // accessLogging.filter.expression in a Telemetry resource. The filter is
 // recognized by the type of its configuration. As in Envoy, a record is not
 // logged if the expression fails to evaluate.
-func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (filter, error) {
+func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (recordFilter, error) {
 	c := &celv3.ExpressionFilter{}
 	if !f.GetTypedConfig().MessageIs(c) {
 		o.report("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(),

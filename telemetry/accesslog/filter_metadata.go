@@ -14,7 +14,7 @@ import (
 // dynamic metadata. If the value is absent, the filter matches unless
 // match_if_key_not_found is false. The matcher's invert field has no effect, as
 // in Envoy.
-func compileMetadataFilter(f *accesslogv3.MetadataFilter) (filter, error) {
+func compileMetadataFilter(f *accesslogv3.MetadataFilter) (recordFilter, error) {
 	matchIfAbsent := f.GetMatchIfKeyNotFound() == nil || f.GetMatchIfKeyNotFound().GetValue()
 	m := f.GetMatcher()
 	if m == nil {

@@ -85,7 +85,7 @@ func otlpString(s string) *commonpb.AnyValue {
 // compileOTLPSink compiles an open_telemetry logger.
 func (s *Services) compileOTLPSink(
 	c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any),
-) (sink, error) {
+) (logSink, error) {
 	service, common := c.GetGrpcService(),
 		c.GetCommonConfig() //nolint:staticcheck // deprecated, but istiod sends it
 	if service == nil {

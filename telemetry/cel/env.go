@@ -103,5 +103,5 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}
-	return &Program{env: e, plan: plan, unavailable: names}, nil
+	return &Program{env: e, plan: plan, unavailableAttributes: names}, nil
 }

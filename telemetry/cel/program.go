@@ -11,16 +11,16 @@ import (
 // A Program is a compiled CEL expression. It is immutable and safe for
 // concurrent use.
 type Program struct {
-	env         *Env
-	plan        interpreter.Interpretable
-	unavailable []string
+	env                   *Env
+	plan                  interpreter.Interpretable
+	unavailableAttributes []string
 }
 
 // Unavailable returns the attributes in the expression that no record can have,
 // such as "request.hots" or "upstream.num_endpoints". A subexpression that
 // depends on one of them always fails. Callers should report these attributes
 // but not reject the expression, because Envoy accepts it.
-func (p *Program) Unavailable() []string { return p.unavailable }
+func (p *Program) Unavailable() []string { return p.unavailableAttributes }
 
 // Bool reports whether the expression evaluates to true for r. It returns false
 // if evaluation fails or the result is not a bool.

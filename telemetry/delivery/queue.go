@@ -15,7 +15,7 @@ type Load struct{ Items, Bytes int }
 
 func (l *Load) add(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
 
-func (l Load) reaches(limit Load) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
+func (l Load) reachesLimit(limit Load) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
 
 // QueueOptions configures a [Queue].
 type QueueOptions[T any] struct {
@@ -68,17 +68,17 @@ type Counts struct {
 // and exits when the queue is idle. Items that the collector cannot accept yet
 // stay in the queue and are retried. A Queue is safe for concurrent use.
 type Queue[T any] struct {
-	opts   QueueOptions[T]
-	sender Sender
-	wake   chan struct{}
+	opts           QueueOptions[T]
+	sender         Sender
+	flushRequested chan struct{}
 
 	mu              sync.Mutex
 	pending         []queuedItem[T]
-	spare           []queuedItem[T] // reusable storage for the next pending
+	spareBuffer     []queuedItem[T] // reusable storage for the next pending
 	pendingLoad     Load            // the items in pending
 	totalLoad       Load            // the items pending or being sent
 	unreportedDrops uint64          // drops not yet passed to LossLogger
-	running         bool
+	senderRunning   bool
 	closed          bool
 	cancelSend      context.CancelFunc // aborts the send in progress
 	done            chan struct{}      // closed when the goroutine exits
@@ -95,7 +95,7 @@ func NewQueue[T any](o QueueOptions[T]) *Queue[T] {
 	if o.Counts == nil {
 		o.Counts = &Counts{}
 	}
-	q := &Queue[T]{opts: o, wake: make(chan struct{}, 1)}
+	q := &Queue[T]{opts: o, flushRequested: make(chan struct{}, 1)}
 	q.sender = Sender{Timeout: o.Timeout, Keep: o.Keep, Waits: q.onRetry}
 	return q
 }
@@ -114,19 +114,19 @@ func (q *Queue[T]) Put(item T) {
 	q.pending = append(q.pending, queuedItem[T]{item, size, time.Now()})
 	q.pendingLoad.add(1, size)
 	q.totalLoad.add(1, size)
-	if !q.running {
+	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
-		q.running, q.cancelSend, q.done = true, cancel, make(chan struct{})
+		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
-	if q.pendingLoad.reaches(q.opts.Batch) {
+	if q.pendingLoad.reachesLimit(q.opts.Batch) {
 		q.requestFlush()
 	}
 }
 
 func (q *Queue[T]) requestFlush() {
 	select {
-	case q.wake <- struct{}{}:
+	case q.flushRequested <- struct{}{}:
 	default: // a flush is already requested
 	}
 }
@@ -139,7 +139,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	for {
 		select {
 		case <-tick.C:
-		case <-q.wake:
+		case <-q.flushRequested:
 		}
 		list, closed := q.takePending()
 		switch {
@@ -163,13 +163,13 @@ func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list = q.pending
-	q.pending, q.spare, q.pendingLoad = q.spare[:0], nil, Load{}
+	q.pending, q.spareBuffer, q.pendingLoad = q.spareBuffer[:0], nil, Load{}
 	return list, q.closed
 }
 
 // release frees the buffer space of the items in sent. It returns the number of
 // items dropped since the previous call.
-func (q *Queue[T]) release(sent Load) (dropped uint64) {
+func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.totalLoad.add(-sent.Items, -sent.Bytes)
@@ -185,7 +185,7 @@ func (q *Queue[T]) stopIfEmpty() bool {
 	if len(q.pending) > 0 {
 		return false
 	}
-	q.running, q.pending, q.spare = false, nil, nil
+	q.senderRunning, q.pending, q.spareBuffer = false, nil, nil
 	return true
 }
 
@@ -200,7 +200,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		batch = batch[:0]
 		var load Load
 		for _, w := range list {
-			if load.reaches(q.opts.Message) {
+			if load.reachesLimit(q.opts.Message) {
 				break
 			}
 			load.add(1, w.size)
@@ -224,14 +224,14 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		q.opts.Counts.Sent.Add(uint64(len(batch)) - lost)
 		q.opts.Counts.Failed.Add(lost)
 		q.opts.Losses.Add(lost, err)
-		if dropped := q.release(load); dropped > 0 {
+		if dropped := q.releaseBufferSpace(load); dropped > 0 {
 			q.opts.Losses.Add(dropped, errCollectorTooSlow)
 		}
 		q.opts.Losses.Tell(lost < uint64(len(batch)))
 		clear(batch)
 	}
 	q.mu.Lock()
-	q.spare = all
+	q.spareBuffer = all
 	q.mu.Unlock()
 }
 
@@ -240,7 +240,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 // meantime.
 func (q *Queue[T]) onRetry(err error) {
 	q.opts.Losses.Waits(err)
-	if dropped := q.release(Load{}); dropped > 0 {
+	if dropped := q.releaseBufferSpace(Load{}); dropped > 0 {
 		q.opts.Losses.Add(dropped, fmt.Errorf("the queue is full: %w", err))
 	}
 	q.opts.Losses.Tell(false)
@@ -252,7 +252,7 @@ func (q *Queue[T]) onRetry(err error) {
 func (q *Queue[T]) Stop(ctx context.Context) {
 	q.mu.Lock()
 	q.closed = true
-	running, done, quit := q.running, q.done, q.cancelSend
+	running, done, quit := q.senderRunning, q.done, q.cancelSend
 	q.mu.Unlock()
 	if !running {
 		return

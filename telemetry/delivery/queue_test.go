@@ -129,8 +129,8 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 			q.Put(i)
 			time.Sleep(2 * time.Minute)
 			synctest.Wait()
-			if q.running || closed != i+1 || sent != i+1 {
-				t.Errorf("after %d: running %v, %d times closed, %d sent", i, q.running, closed, sent)
+			if q.senderRunning || closed != i+1 || sent != i+1 {
+				t.Errorf("after %d: running %v, %d times closed, %d sent", i, q.senderRunning, closed, sent)
 			}
 		}
 		q.Stop(t.Context())

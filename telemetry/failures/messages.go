@@ -25,21 +25,21 @@ func (f *Failure) Hint() string {
 // these messages, and a test keeps the two in sync.
 func (f *Failure) explain() (reason, hint string) {
 	if f.Phase != "" {
-		return f.describePhase()
+		return f.explainTimeoutPhase()
 	}
 	switch f.Cause.stage() {
 	case stageClient:
-		return f.explainClient()
+		return f.explainClientFailure()
 	case stageFilter:
-		return f.explainFilter()
+		return f.explainFilterFailure()
 	case stageRoute:
-		return f.explainRoute()
+		return f.explainRouteFailure()
 	case stageService:
-		return f.explainService()
+		return f.explainServiceFailure()
 	case stageConnect:
-		return f.explainConnect()
+		return f.explainConnectFailure()
 	case stageResponse:
-		return f.explainResponse()
+		return f.explainResponseFailure()
 	}
 	return "the waypoint generated the response: " + f.detailOr("no details"),
 		"Check the response code details in the access log."
@@ -47,7 +47,7 @@ func (f *Failure) explain() (reason, hint string) {
 
 // describePhase returns the reason and the hint for a request that timed out in
 // f.Phase.
-func (f *Failure) describePhase() (reason, hint string) {
+func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
 		event = "the request did not complete" + f.timeLimitSuffix() + f.settingSuffix()
@@ -66,7 +66,7 @@ func (f *Failure) describePhase() (reason, hint string) {
 			"endpoints), and the time to connect to the endpoint."
 }
 
-func (f *Failure) explainClient() (reason, hint string) {
+func (f *Failure) explainClientFailure() (reason, hint string) {
 	switch f.Cause {
 	case BadRequest:
 		return "the waypoint rejected the request: " + f.detailOr("it is not valid HTTP"),
@@ -87,7 +87,7 @@ func (f *Failure) explainClient() (reason, hint string) {
 		"Check the waypoint pod's memory limit and the number of replicas."
 }
 
-func (f *Failure) explainFilter() (reason, hint string) {
+func (f *Failure) explainFilterFailure() (reason, hint string) {
 	authentication := "the RequestAuthentication for " + f.Service.nameWithoutPort()
 	switch f.Cause {
 	case TokenRefused:
@@ -126,7 +126,7 @@ func (f *Failure) explainFilter() (reason, hint string) {
 		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.ruleName()))
 }
 
-func (f *Failure) explainRoute() (reason, hint string) {
+func (f *Failure) explainRouteFailure() (reason, hint string) {
 	service, route := f.Service.nameWithoutPort(), f.defaultIfEmpty("the route", f.ruleName())
 	switch f.Cause {
 	case NoService:
@@ -173,7 +173,7 @@ func (f *Failure) explainRoute() (reason, hint string) {
 		fmt.Sprintf("Check directResponse in %s.", route)
 }
 
-func (f *Failure) explainService() (reason, hint string) {
+func (f *Failure) explainServiceFailure() (reason, hint string) {
 	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.nameWithoutPort()), f.destinationRuleName()
 	switch f.Cause {
 	case NoDestination:
@@ -210,7 +210,7 @@ func (f *Failure) explainService() (reason, hint string) {
 			f.defaultIfEmpty("connectionPool", f.Setting), pool)
 }
 
-func (f *Failure) explainConnect() (reason, hint string) {
+func (f *Failure) explainConnectFailure() (reason, hint string) {
 	service, endpoint, port := f.Service, f.Endpoint, f.Endpoint.Address.Port()
 	switch f.Cause {
 	case NameNotFound:
@@ -248,7 +248,7 @@ func (f *Failure) explainConnect() (reason, hint string) {
 			f.destinationRuleName())
 }
 
-func (f *Failure) explainResponse() (reason, hint string) {
+func (f *Failure) explainResponseFailure() (reason, hint string) {
 	endpoint, logs := f.Endpoint, "the logs of "+f.Endpoint.shortName()
 	switch f.Cause {
 	case RouteTimeout, TryTimeout:

@@ -37,8 +37,8 @@ func addressOperator(form addressForm, get func(*record) netip.AddrPort) operato
 // length.
 func maskedAddressBuilder(
 	get func(*record) netip.AddrPort, internal func(*record) string,
-) func(token, Options) (operator, error) {
-	return func(p token, _ Options) (operator, error) {
+) func(formatToken, Options) (operator, error) {
+	return func(p formatToken, _ Options) (operator, error) {
 		bits := -1
 		if n, err := strconv.ParseInt(strings.TrimSpace(p.arg), 10, 32); err == nil && n >= 0 {
 			bits = int(n)
@@ -66,28 +66,28 @@ func maskedAddressBuilder(
 
 func noInternalAddress(*record) string { return "" }
 
-func upstreamRemoteInternal(r *record) string {
+func upstreamRemoteInternalAddr(r *record) string {
 	if r.Link != nil && r.UpstreamInternal() {
 		return r.UpstreamHost
 	}
 	return ""
 }
 
-func upstreamRemote(r *record) netip.AddrPort {
+func upstreamRemoteAddr(r *record) netip.AddrPort {
 	if r.Link == nil {
 		return netip.AddrPort{}
 	}
 	return r.UpstreamAddress
 }
 
-func upstreamLocal(r *record) netip.AddrPort {
+func upstreamLocalAddr(r *record) netip.AddrPort {
 	if r.Link == nil {
 		return netip.AddrPort{}
 	}
 	return r.Link.Local
 }
 
-func upstreamLocalInternal(r *record) string {
+func upstreamLocalInternalAddr(r *record) string {
 	if r.Link == nil {
 		return ""
 	}
@@ -99,7 +99,7 @@ func upstreamLocalInternal(r *record) string {
 // is then absent in JSON and empty in text.
 func upstreamPortBuilder(
 	get func(*record) netip.AddrPort, internal func(*record) string,
-) func(token, Options) (compiledCommand, error) {
+) func(formatToken, Options) (compiledCommand, error) {
 	port := addressOperator(onlyPort, get)
 	in := func(k valueKind) operator {
 		return func(dst []byte, r *record) ([]byte, valueKind) {
@@ -110,14 +110,14 @@ func upstreamPortBuilder(
 		}
 	}
 	b := compiledCommand{textOp: in(kindString), jsonOp: in(kindAbsent)}
-	return func(token, Options) (compiledCommand, error) { return b, nil }
+	return func(formatToken, Options) (compiledCommand, error) { return b, nil }
 }
 
-func downstreamLocal(r *record) netip.AddrPort { return r.DownstreamLocal }
+func downstreamLocalAddr(r *record) netip.AddrPort { return r.DownstreamLocal }
 
-func downstreamRemote(r *record) netip.AddrPort { return r.DownstreamRemote }
+func downstreamRemoteAddr(r *record) netip.AddrPort { return r.DownstreamRemote }
 
-func directRemote(r *record) netip.AddrPort {
+func downstreamDirectRemoteAddr(r *record) netip.AddrPort {
 	if r.DownstreamDirectRemote.IsValid() {
 		return r.DownstreamDirectRemote
 	}

@@ -12,7 +12,7 @@ import (
 // compileCEL compiles %CEL(expression)%, or the JSON form of
 // %TYPED_CEL(expression)% if typed is true. A typed result keeps its type in
 // JSON, whereas %CEL% always produces a string.
-func compileCEL(p token, o Options, typed bool) (operator, error) {
+func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 	if strings.TrimSpace(p.arg) == "" {
 		return nil, errors.New("requires an expression in parentheses")
 	}

@@ -9,7 +9,7 @@ import (
 // compileCoalesce compiles %COALESCE({"operators":[…]})%, which prints the
 // first of the listed operators that has a value. As in Envoy, an empty string
 // is a value.
-func compileCoalesce(p token, o Options) (operator, error) {
+func compileCoalesce(p formatToken, o Options) (operator, error) {
 	var config struct {
 		Operators []json.RawMessage `json:"operators"`
 	}
@@ -48,8 +48,8 @@ func compileCoalesce(p token, o Options) (operator, error) {
 // parseCoalesceOperand parses one element of COALESCE's operator list. The
 // element is either a command name or an object with the keys command, param
 // and max_length.
-func parseCoalesceOperand(raw json.RawMessage) (token, error) {
-	p := token{maxLen: -1}
+func parseCoalesceOperand(raw json.RawMessage) (formatToken, error) {
+	p := formatToken{maxLen: -1}
 	if json.Unmarshal(raw, &p.command) == nil {
 		p.text = p.command
 		return p, nil

@@ -31,7 +31,7 @@ func sinceStartOperator(get func(*telemetry.Timing) telemetry.RelativeTime) oper
 }
 
 // compileCommonDuration compiles %COMMON_DURATION(START:END:PRECISION)%.
-func compileCommonDuration(p token, o Options) (operator, error) {
+func compileCommonDuration(p formatToken, o Options) (operator, error) {
 	f := strings.Split(p.arg, ":")
 	if len(f) < 2 || len(f) > 3 {
 		return nil, fmt.Errorf("invalid argument %q: expected START:END, optionally followed by :ms, :us or :ns", p.arg)

@@ -73,12 +73,12 @@ type Format struct {
 	// steps is an optimized form of ops in which each operator is paired with
 	// the literal text before it. tail is the literal text after the last
 	// operator.
-	steps     []formatStep
-	tail      string
-	jsonOp    operator // JSON form of a single-operator format
-	constant  string   // the output if there are no operators
-	isConst   bool
-	omitEmpty bool
+	steps          []formatStep
+	trailingText   string
+	jsonOp         operator // JSON form of a single-operator format
+	constantOutput string   // the output if there are no operators
+	isConst        bool
+	omitEmpty      bool
 }
 
 // A formatStep is an operator together with the literal text that precedes it.
@@ -105,7 +105,7 @@ func Compile(s string, o Options) (*Format, error) {
 	for _, p := range parts {
 		if p.command == "" {
 			f.ops = append(f.ops, constantOperator(p.text))
-			f.tail = p.text // literal tokens are never adjacent
+			f.trailingText = p.text // literal tokens are never adjacent
 			continue
 		}
 		op, err := compileCommand(p, o)
@@ -117,20 +117,20 @@ func Compile(s string, o Options) (*Format, error) {
 			op = compiledCommand{textOp: appendAbsent, jsonOp: appendAbsent}
 		}
 		f.ops, f.jsonOp = append(f.ops, op.textOp), op.jsonOp
-		f.steps, f.tail = append(f.steps, formatStep{f.tail, op.getString, op.textOp}), ""
+		f.steps, f.trailingText = append(f.steps, formatStep{f.trailingText, op.getString, op.textOp}), ""
 	}
 	switch {
 	case len(parts) == 0:
 		f.isConst = true
 	case len(parts) == 1 && parts[0].command == "":
-		f.isConst, f.constant = true, parts[0].text
+		f.isConst, f.constantOutput = true, parts[0].text
 	}
 	return f, nil
 }
 
 // Constant returns the output of a format that contains no operators. ok is
 // false if the format contains any.
-func (f *Format) Constant() (s string, ok bool) { return f.constant, f.isConst }
+func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isConst }
 
 // Append formats r and appends the result to dst. Absent values are printed as
 // "-", or omitted if [Options.OmitEmpty] was set.
@@ -158,7 +158,7 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 			dst = append(dst, '-')
 		}
 	}
-	return append(dst, f.tail...)
+	return append(dst, f.trailingText...)
 }
 
 // Value formats r for use as a header value or span tag. ok is false if the
@@ -171,7 +171,7 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 // Envoy.
 func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 	if f.isConst {
-		return f.constant, true
+		return f.constantOutput, true
 	}
 	buf := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(buf)
@@ -188,7 +188,7 @@ var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 // AppendValue is like [Format.Value] but appends the result to dst.
 func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
 	if f.isConst {
-		return append(dst, f.constant...), true
+		return append(dst, f.constantOutput...), true
 	}
 	operators := len(f.ops)
 	for _, op := range f.ops {
@@ -240,7 +240,7 @@ func constantOperator(s string) operator {
 
 // A token is one element of a format string: either literal text, or a command
 // with its argument.
-type token struct {
+type formatToken struct {
 	// text is the literal text, or the source of a command without the
 	// enclosing percent signs.
 	text    string
@@ -258,12 +258,12 @@ type token struct {
 // A percent sign that does not start a command is an error. If onStrayPercent
 // is non-nil, it receives that error instead, and the percent sign is treated
 // as literal text.
-func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
-	var parts []token
+func tokenize(s string, onStrayPercent func(error)) ([]formatToken, error) {
+	var parts []formatToken
 	var plain strings.Builder
 	flush := func() {
 		if plain.Len() > 0 {
-			parts = append(parts, token{text: plain.String()})
+			parts = append(parts, formatToken{text: plain.String()})
 			plain.Reset()
 		}
 	}
@@ -302,13 +302,13 @@ func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
 // the opening percent sign. It returns the token and the number of bytes
 // consumed, including the closing percent sign. The count is 0 if s does not
 // start with a valid command.
-func parseCommand(s string) (token, int) {
+func parseCommand(s string) (formatToken, int) {
 	n := 0
 	for n < len(s) && (s[n] >= 'A' && s[n] <= 'Z' || s[n] >= '0' && s[n] <= '9' || s[n] == '_') {
 		n++
 	}
 	if n == 0 {
-		return token{}, 0
+		return formatToken{}, 0
 	}
 	if n < len(s) && s[n] == '(' {
 		for end := n + 1; end < len(s); end++ {
@@ -317,17 +317,17 @@ func parseCommand(s string) (token, int) {
 			}
 			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
-				return token{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length},
+				return formatToken{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length},
 					total
 			}
 		}
-		return token{}, 0
+		return formatToken{}, 0
 	}
 	length, m := parseLengthSuffix(s[n:])
 	if m == 0 {
-		return token{}, 0
+		return formatToken{}, 0
 	}
-	return token{text: s[:n+m-1], command: s[:n], maxLen: length}, n + m
+	return formatToken{text: s[:n+m-1], command: s[:n], maxLen: length}, n + m
 }
 
 // parseLengthSuffix parses the end of a command, "%" or ":123%", at the start

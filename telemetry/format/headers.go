@@ -45,7 +45,7 @@ var headerCommands = map[string]func(name string, f headerLookup) stringGetter{
 // "NAME?ALTERNATIVE", and returns a getter for that header. As in Envoy, an
 // empty header yields an empty string instead of an absent value, and a
 // repeated header yields its first value.
-func compileHeaderGetter(p token, newGetter func(name string) stringGetter) (stringGetter, error) {
+func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter) (stringGetter, error) {
 	name, alt, alternative := strings.Cut(strings.ToLower(p.arg), "?")
 	if !p.hasArg {
 		return nil, errors.New("the operator requires a header name in parentheses")

@@ -23,7 +23,7 @@ var metadataSources = map[string]telemetry.MetadataSource{
 }
 
 // compileMetadata compiles %METADATA(SOURCE:namespace:key…)%.
-func compileMetadata(p token, o Options) (operator, error) {
+func compileMetadata(p formatToken, o Options) (operator, error) {
 	name, rest, _ := strings.Cut(p.arg, ":")
 	source, ok := metadataSources[name]
 	if !ok {
@@ -97,7 +97,7 @@ func compactJSON(b []byte) []byte {
 // compileFilterState compiles %FILTER_STATE(key:PLAIN|TYPED|FIELD:name)%. The
 // default form is TYPED. Peer objects are read from the record's own fields,
 // and other objects from its FilterState.
-func compileFilterState(p token, _ Options) (operator, error) {
+func compileFilterState(p formatToken, _ Options) (operator, error) {
 	f := strings.SplitN(p.arg, ":", 3)
 	key, form, field := f[0], "TYPED", ""
 	if key == "" {

@@ -54,12 +54,12 @@ func (v stringGetter) toCommand(max int) compiledCommand {
 // dualFormCommands holds the builders of the commands whose output in text
 // differs from their output as a whole JSON value. These builders apply the
 // :LENGTH limit themselves.
-var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
-	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocal, upstreamLocalInternal),
-	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemote, upstreamRemoteInternal),
+var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand, error){
+	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
 	"ENVIRONMENT":          compileEnvironment,
 	"QUERY_PARAM":          compileQueryParam,
-	"FILTER_STATE": func(p token, o Options) (compiledCommand, error) {
+	"FILTER_STATE": func(p formatToken, o Options) (compiledCommand, error) {
 		op, err := compileFilterState(p, o)
 		if err == nil && (p.arg == telemetry.GRPCStatsKey || p.arg == telemetry.GRPCStatsKey+":TYPED") {
 			return compiledCommand{
@@ -72,7 +72,7 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 			textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true),
 		}, err
 	},
-	"TYPED_CEL": func(p token, o Options) (compiledCommand, error) {
+	"TYPED_CEL": func(p formatToken, o Options) (compiledCommand, error) {
 		plain, err := compileCEL(p, o, false)
 		if err != nil {
 			return compiledCommand{}, err
@@ -87,9 +87,9 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 
 // compileCommand compiles one command token. It returns an error if the command
 // is unknown or its argument is invalid.
-func compileCommand(p token, o Options) (compiledCommand, error) {
+func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 	var op operator
-	if b := dualFormCommands[p.command]; b != nil {
+	if b := textAndJSONCommands[p.command]; b != nil {
 		return b(p, o)
 	}
 	if headerOf := headerCommands[p.command]; headerOf != nil {
@@ -139,7 +139,7 @@ func compileCommand(p token, o Options) (compiledCommand, error) {
 func Operators() []string {
 	all := []string{"COALESCE"}
 	for _, names := range []iter.Seq[string]{
-		maps.Keys(dualFormCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands),
+		maps.Keys(textAndJSONCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands),
 		maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands),
 	} {
 		all = slices.AppendSeq(all, names)
@@ -218,28 +218,28 @@ func appendUint(dst []byte, v uint64) []byte {
 // recordFieldCommands holds the commands that have no argument and print a
 // string field of the record. An empty string is treated as absent.
 var recordFieldCommands = map[string]stringGetter{
-	"PROTOCOL":          func(r *record) (string, bool) { return nonEmpty(string(r.Protocol)) },
-	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return nonEmpty(string(r.UpstreamProtocol)) },
-	"TRACE_ID":          func(r *record) (string, bool) { return nonEmpty(r.TraceID) },
-	"ROUTE_NAME":        func(r *record) (string, bool) { return nonEmpty(r.RouteName) },
-	"SPAN_ID":           func(r *record) (string, bool) { return nonEmpty(r.SpanID) },
-	"LISTENER_NAME":     func(r *record) (string, bool) { return nonEmpty(r.Listener) },
-	"FILTER_CHAIN_NAME": func(r *record) (string, bool) { return nonEmpty(r.FilterChain) },
+	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
+	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },
+	"TRACE_ID":          func(r *record) (string, bool) { return presentIfNonEmpty(r.TraceID) },
+	"ROUTE_NAME":        func(r *record) (string, bool) { return presentIfNonEmpty(r.RouteName) },
+	"SPAN_ID":           func(r *record) (string, bool) { return presentIfNonEmpty(r.SpanID) },
+	"LISTENER_NAME":     func(r *record) (string, bool) { return presentIfNonEmpty(r.Listener) },
+	"FILTER_CHAIN_NAME": func(r *record) (string, bool) { return presentIfNonEmpty(r.FilterChain) },
 	"CONNECTION_TERMINATION_DETAILS": func(r *record) (string, bool) {
-		return nonEmpty(r.ConnectionTerminationDetails)
+		return presentIfNonEmpty(r.ConnectionTerminationDetails)
 	},
-	"UPSTREAM_HOST":        func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
-	"UPSTREAM_HOST_NAME":   func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
-	"UPSTREAM_CLUSTER_RAW": func(r *record) (string, bool) { return nonEmpty(r.UpstreamCluster) },
+	"UPSTREAM_HOST":        func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamHost) },
+	"UPSTREAM_HOST_NAME":   func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamHost) },
+	"UPSTREAM_CLUSTER_RAW": func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamCluster) },
 	"UPSTREAM_CLUSTER": func(r *record) (string, bool) {
-		return nonEmpty(firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
+		return presentIfNonEmpty(firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
 	},
-	"UPSTREAM_LOCAL_ADDRESS":   func(r *record) (string, bool) { return nonEmpty(r.UpstreamLocal()) },
-	"UPSTREAM_REMOTE_ADDRESS":  func(r *record) (string, bool) { return nonEmpty(r.UpstreamRemote()) },
-	"DOWNSTREAM_LOCAL_URI_SAN": func(r *record) (string, bool) { return nonEmpty(r.LocalPrincipal) },
+	"UPSTREAM_LOCAL_ADDRESS":   func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamLocal()) },
+	"UPSTREAM_REMOTE_ADDRESS":  func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamRemote()) },
+	"DOWNSTREAM_LOCAL_URI_SAN": func(r *record) (string, bool) { return presentIfNonEmpty(r.LocalPrincipal) },
 }
 
-func nonEmpty(s string) (string, bool) { return s, s != "" }
+func presentIfNonEmpty(s string) (string, bool) { return s, s != "" }
 
 // noArgOperators holds the operators of the commands that have no argument and
 // are not in recordFieldCommands.
@@ -323,16 +323,16 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attemptedHostsOperator(stripPort),
 	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        appendEndpointID,
 
-	"DOWNSTREAM_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocal),
-	"DOWNSTREAM_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocal),
-	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(withPort, downstreamRemote),
-	"DOWNSTREAM_REMOTE_PORT":    addressOperator(onlyPort, downstreamRemote),
+	"DOWNSTREAM_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocalAddr),
+	"DOWNSTREAM_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocalAddr),
+	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(withPort, downstreamRemoteAddr),
+	"DOWNSTREAM_REMOTE_PORT":    addressOperator(onlyPort, downstreamRemoteAddr),
 	// Inside a tunnel, Envoy prints envoy://internal_client_address/ and
 	// envoy://main_internal/ for these operators, which is not useful.
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS": addressOperator(withPort, directRemote),
-	"DOWNSTREAM_DIRECT_REMOTE_PORT":    addressOperator(onlyPort, directRemote),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocal),
-	"DOWNSTREAM_DIRECT_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocal),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS": addressOperator(withPort, downstreamDirectRemoteAddr),
+	"DOWNSTREAM_DIRECT_REMOTE_PORT":    addressOperator(onlyPort, downstreamDirectRemoteAddr),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocalAddr),
+	"DOWNSTREAM_DIRECT_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocalAddr),
 	// Downstream addresses are always IP addresses, which have no endpoint ID.
 	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        appendEmpty,
 	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_ENDPOINT_ID": appendEmpty,
@@ -398,11 +398,11 @@ func upstreamHeaderBytesSent(r *record) uint64     { return r.UpstreamHeaderByte
 
 // operatorBuilders maps each command that requires or accepts an argument to
 // the function that compiles it.
-var operatorBuilders = map[string]func(token, Options) (operator, error){
+var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"PATH":                  compilePath,
 	"RESPONSE_CODE_DETAILS": compileResponseCodeDetails,
 	"GRPC_STATUS":           compileGRPCStatus,
-	"GRPC_STATUS_NUMBER": func(p token, o Options) (operator, error) {
+	"GRPC_STATUS_NUMBER": func(p formatToken, o Options) (operator, error) {
 		p.arg, p.hasArg = "NUMBER", true
 		return compileGRPCStatus(p, o)
 	},
@@ -418,32 +418,32 @@ var operatorBuilders = map[string]func(token, Options) (operator, error){
 	"DOWNSTREAM_PEER_CERT_V_END":                    certValidityBuilder(downstreamConnTLS, certNotAfter),
 	"UPSTREAM_PEER_CERT_V_START":                    certValidityBuilder(upstreamConnTLS, certNotBefore),
 	"UPSTREAM_PEER_CERT_V_END":                      certValidityBuilder(upstreamConnTLS, certNotAfter),
-	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":           maskedAddressBuilder(upstreamLocal, upstreamLocalInternal),
-	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":          maskedAddressBuilder(upstreamRemote, upstreamRemoteInternal),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":         maskedAddressBuilder(downstreamLocal, noInternalAddress),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT":  maskedAddressBuilder(downstreamLocal, noInternalAddress),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":        maskedAddressBuilder(downstreamRemote, noInternalAddress),
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(directRemote, noInternalAddress),
-	"HOSTNAME": func(p token, o Options) (operator, error) {
+	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":           maskedAddressBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":          maskedAddressBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":         maskedAddressBuilder(downstreamLocalAddr, noInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT":  maskedAddressBuilder(downstreamLocalAddr, noInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":        maskedAddressBuilder(downstreamRemoteAddr, noInternalAddress),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(downstreamDirectRemoteAddr, noInternalAddress),
+	"HOSTNAME": func(p formatToken, o Options) (operator, error) {
 		if p.hasArg {
 			return nil, errors.New("does not accept an argument")
 		}
 		return stringOperator(func(*record) string { return o.Hostname }), nil
 	},
-	"DYNAMIC_METADATA": func(p token, o Options) (operator, error) {
+	"DYNAMIC_METADATA": func(p formatToken, o Options) (operator, error) {
 		return compileMetadataPath(telemetry.MetadataRequest, p.arg, o)
 	},
-	"CLUSTER_METADATA": func(p token, o Options) (operator, error) {
+	"CLUSTER_METADATA": func(p formatToken, o Options) (operator, error) {
 		return compileMetadataPath(telemetry.MetadataCluster, p.arg, o)
 	},
-	"UPSTREAM_METADATA": func(p token, o Options) (operator, error) {
+	"UPSTREAM_METADATA": func(p formatToken, o Options) (operator, error) {
 		return compileMetadataPath(telemetry.MetadataUpstreamHost, p.arg, o)
 	},
 	"METADATA": compileMetadata,
-	"CEL":      func(p token, o Options) (operator, error) { return compileCEL(p, o, false) },
+	"CEL":      func(p formatToken, o Options) (operator, error) { return compileCEL(p, o, false) },
 	// This is the filter state of upstream connections. Envoy provides it only
 	// in the router's upstream log.
-	"UPSTREAM_FILTER_STATE": func(p token, o Options) (operator, error) {
+	"UPSTREAM_FILTER_STATE": func(p formatToken, o Options) (operator, error) {
 		_, err := compileFilterState(p, o)
 		return appendAbsent, err
 	},
@@ -464,7 +464,7 @@ var unsupportedCommands = func() map[string]bool {
 	return m
 }()
 
-func compileEnvironment(p token, o Options) (compiledCommand, error) {
+func compileEnvironment(p formatToken, o Options) (compiledCommand, error) {
 	if p.arg == "" {
 		return compiledCommand{}, errors.New("requires a variable name: ENVIRONMENT(NAME)")
 	}
@@ -506,7 +506,7 @@ func firstNonEmpty(a, b string) string {
 	return b
 }
 
-func compilePath(p token, _ Options) (operator, error) {
+func compilePath(p formatToken, _ Options) (operator, error) {
 	query, source, _ := strings.Cut(p.arg, ":")
 	source, _, _ = strings.Cut(source, ":") // Envoy ignores the rest
 	query, source = firstNonEmpty(query, "WQ"), firstNonEmpty(source, "ORIG_OR_PATH")
@@ -542,7 +542,7 @@ func compilePath(p token, _ Options) (operator, error) {
 // compileResponseCodeDetails compiles %RESPONSE_CODE_DETAILS%. Whitespace is
 // replaced with underscores unless the argument is ALLOW_WHITESPACES. Any other
 // argument is ignored, as in Envoy.
-func compileResponseCodeDetails(p token, _ Options) (operator, error) {
+func compileResponseCodeDetails(p formatToken, _ Options) (operator, error) {
 	get := func(r *record) string { return r.ResponseCodeDetails }
 	if p.arg == "ALLOW_WHITESPACES" {
 		return stringOperator(get), nil
@@ -561,7 +561,7 @@ var grpcStatusNames = [...]struct{ camel, snake string }{
 	{"DataLoss", "DATA_LOSS"}, {"Unauthenticated", "UNAUTHENTICATED"},
 }
 
-func compileGRPCStatus(p token, _ Options) (operator, error) {
+func compileGRPCStatus(p formatToken, _ Options) (operator, error) {
 	form := p.arg
 	switch form {
 	case "":

@@ -19,7 +19,7 @@ func rawQuery(r *record) (query string, ok bool) {
 // of the named parameter, percent-decoded. In text formats, control characters
 // stay encoded. Otherwise a client could inject lines into the log, as it can
 // with Envoy.
-func compileQueryParam(p token, _ Options) (compiledCommand, error) {
+func compileQueryParam(p formatToken, _ Options) (compiledCommand, error) {
 	if p.arg == "" {
 		return compiledCommand{}, errors.New("the operator requires a query parameter name in parentheses")
 	}
@@ -44,7 +44,7 @@ func compileQueryParam(p token, _ Options) (compiledCommand, error) {
 
 // compileQueryParams compiles %QUERY_PARAMS(ORIG)%, which prints the query
 // unchanged, and %QUERY_PARAMS(DECODED)%, which percent-decodes it.
-func compileQueryParams(p token, _ Options) (operator, error) {
+func compileQueryParams(p formatToken, _ Options) (operator, error) {
 	switch p.arg {
 	case "", "ORIG", "DECODED":
 	default:
@@ -130,7 +130,7 @@ func isInvalidHostChar(c rune) bool {
 
 // compileRequestedServerName compiles %REQUESTED_SERVER_NAME(X:Y)%, which
 // prints the SNI or the request's host, as selected by the argument.
-func compileRequestedServerName(p token, _ Options) (operator, error) {
+func compileRequestedServerName(p formatToken, _ Options) (operator, error) {
 	which, source, _ := strings.Cut(p.arg, ":")
 	var names []string
 	switch source {

@@ -10,22 +10,22 @@ import (
 )
 
 // A timeStep appends one part of a formatted time to a byte slice.
-type timeStep func([]byte, time.Time) []byte
+type timeFormatStep func([]byte, time.Time) []byte
 
 // layoutStep returns a step that formats the time with the Go layout l.
-func layoutStep(l string) timeStep {
+func layoutStep(l string) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
 // zeroPaddedStep returns a step that prints the number returned by get, padded
 // with zeros to at least n digits.
-func zeroPaddedStep(n int, get func(time.Time) int) timeStep {
+func zeroPaddedStep(n int, get func(time.Time) int) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, get(t), n) }
 }
 
 // spacePaddedStep returns a step that prints the number returned by get, padded
 // with a leading space to two characters.
-func spacePaddedStep(get func(time.Time) int) timeStep {
+func spacePaddedStep(get func(time.Time) int) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte {
 		v := get(t)
 		if v < 10 {
@@ -37,7 +37,7 @@ func spacePaddedStep(get func(time.Time) int) timeStep {
 
 // strftimeConversions maps each conversion character of the C library's
 // strftime to its implementation in the C locale.
-var strftimeConversions = map[byte]timeStep{
+var strftimeConversions = map[byte]timeFormatStep{
 	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"),
 	'B': layoutStep("January"),
 	'c': layoutStep("Mon Jan _2 15:04:05 2006"), 'D': layoutStep("01/02/06"), 'F': layoutStep("2006-01-02"),
@@ -62,7 +62,7 @@ var strftimeConversions = map[byte]timeStep{
 
 func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
 
-func literalStep(s string) timeStep {
+func literalStep(s string) timeFormatStep {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
@@ -74,8 +74,8 @@ func literalStep(s string) timeStep {
 //   - %E3S and %E*S: seconds with a fraction
 //   - %Ez and %:z: the zone offset, such as +00:00
 //   - %E4Y and %ET
-func compileTimeFormat(format string) ([]timeStep, error) {
-	var steps []timeStep
+func compileTimeFormat(format string) ([]timeFormatStep, error) {
+	var steps []timeFormatStep
 	for format != "" {
 		before, rest, found := strings.Cut(format, "%")
 		if before != "" {
@@ -102,7 +102,7 @@ func compileTimeFormat(format string) ([]timeStep, error) {
 // parseConversion parses the strftime conversion at the start of s, which
 // begins just after the percent sign. It returns the step and the number of
 // bytes consumed. The step is nil if those bytes are not a valid conversion.
-func parseConversion(s string) (timeStep, int) {
+func parseConversion(s string) (timeFormatStep, int) {
 	if s == "" {
 		return nil, 0
 	}
@@ -129,7 +129,7 @@ func parseConversion(s string) (timeStep, int) {
 // parseZoneOffset parses the conversions %:z, %::z and %:::z, which print the
 // time zone offset with colons. The last form omits the minutes if they are
 // zero. The results are those of parseConversion.
-func parseZoneOffset(s string) (timeStep, int) {
+func parseZoneOffset(s string) (timeFormatStep, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
 		return layoutStep("-07:00"), 2
@@ -150,7 +150,7 @@ func parseZoneOffset(s string) (timeStep, int) {
 // parsePaddedConversion parses a conversion that has a GNU C library flag, a
 // width or both, such as %-d, %_H, %^a or %5Y. The results are those of
 // parseConversion.
-func parsePaddedConversion(s string) (timeStep, int) {
+func parsePaddedConversion(s string) (timeFormatStep, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
@@ -165,7 +165,7 @@ func parsePaddedConversion(s string) (timeStep, int) {
 	}
 	step := strftimeConversions[s[n]]
 	if flag != 0 {
-		step = applyFlag(flag, s[n], step)
+		step = applyStrftimeFlag(flag, s[n], step)
 	}
 	if width == 0 {
 		return step, n + 1
@@ -187,7 +187,7 @@ func parsePaddedConversion(s string) (timeStep, int) {
 
 // parseExtendedConversion parses a conversion that starts with the E modifier,
 // such as %E3S or %Ez. The results are those of parseConversion.
-func parseExtendedConversion(s string) (timeStep, int) {
+func parseExtendedConversion(s string) (timeFormatStep, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
@@ -221,7 +221,7 @@ func parseExtendedConversion(s string) (timeStep, int) {
 // padding, '_' pads with spaces, '0' pads with zeros, and '^' converts to
 // uppercase. '#' swaps the case, which means lowercase for %p and %Z and
 // uppercase for other conversions.
-func applyFlag(flag, conversion byte, step timeStep) timeStep {
+func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
 		dst = step(dst, t)
@@ -252,7 +252,7 @@ func applyFlag(flag, conversion byte, step timeStep) timeStep {
 
 // fractionStep returns a step that prints the first n digits of the fractional
 // second.
-func fractionStep(n int) timeStep {
+func fractionStep(n int) timeFormatStep {
 	if n == 0 {
 		return literalStep("")
 	}

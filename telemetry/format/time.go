@@ -10,8 +10,8 @@ import (
 // zone instead of UTC. The operator's argument is a format for
 // compileTimeFormat. The default format is 2006-01-02T15:04:05.000Z, with the
 // zone offset in place of Z for local time.
-func timeOperatorBuilder(local bool, get func(*record) (time.Time, bool)) func(token, Options) (operator, error) {
-	return func(p token, _ Options) (operator, error) {
+func timeOperatorBuilder(local bool, get func(*record) (time.Time, bool)) func(formatToken, Options) (operator, error) {
+	return func(p formatToken, _ Options) (operator, error) {
 		layout := p.arg
 		if layout == "" && local {
 			layout = "%Y-%m-%dT%H:%M:%E3S%z"

@@ -159,7 +159,7 @@ func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 // %START_TIME%.
 func certValidityBuilder(
 	getTLS func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time,
-) func(token, Options) (operator, error) {
+) func(formatToken, Options) (operator, error) {
 	return timeOperatorBuilder(false, func(r *record) (time.Time, bool) {
 		c := getTLS(r).Peer()
 		if c == nil {

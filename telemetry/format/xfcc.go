@@ -15,7 +15,7 @@ var xfccKeys = []string{"by", "hash", "cert", "chain", "subject", "uri", "dns"}
 // compileXFCCValue compiles %XFCC_VALUE(key)%, which prints the first non-empty
 // value of key in the x-forwarded-client-cert header. A value may be quoted,
 // with embedded quotes escaped by a backslash.
-func compileXFCCValue(p token, _ Options) (operator, error) {
+func compileXFCCValue(p formatToken, _ Options) (operator, error) {
 	key := strings.ToLower(p.arg)
 	if !slices.Contains(xfccKeys, key) {
 		return nil, fmt.Errorf("invalid argument %q: expected %s", p.arg, strings.Join(xfccKeys, ", "))

@@ -39,11 +39,11 @@ type LabelValues struct {
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
 	c := Cardinality{
-		LabelSets: len(m.byLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle,
+		LabelSets: len(m.seriesByLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle,
 		IdleWhenMany: min(m.opts.Idle, shortIdleTimeout),
 	}
 	var texts []string
-	for id := range m.byLabels {
+	for id := range m.seriesByLabels {
 		for i, text := range id.labels[:len(metricsByKind[id.kind])] {
 			if text != droppedLabels && (i == 0 || text != id.labels[i-1]) {
 				texts = append(texts, text)

@@ -83,15 +83,15 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 	wg.Wait()
 	var counted uint64
-	for _, cell := range m.cells {
+	for _, cell := range m.metricCells {
 		if cell.id.metric == requestsTotal {
 			counted += cell.sum.Load()
 		}
 	}
 	keys := 0
-	m.forEachShard(func(s *shard) { keys += len(s.entries) })
-	if counted != 20_000 || len(m.byLabels) != 1000 || keys > 10_000 {
-		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted, len(m.byLabels), keys)
+	m.forEachShard(func(s *seriesCacheShard) { keys += len(s.entries) })
+	if counted != 20_000 || len(m.seriesByLabels) != 1000 || keys > 10_000 {
+		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted, len(m.seriesByLabels), keys)
 	}
 	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
 		t.Errorf("the log says it %d times: %s", n, log.String())

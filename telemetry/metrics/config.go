@@ -59,7 +59,7 @@ type statsConfig struct {
 	id string // canonical form, to find equal configs
 	// rules[i] holds the overrides for standard metric i, in configuration
 	// order.
-	rules [numMetrics][]overrideRule
+	overrideRules [numMetrics][]overrideRule
 	// sameLabelsAs[i] is the first metric that has the same default labels and
 	// the same rules as metric i. Most metrics have no rules.
 	sameLabelsAs [numMetrics]int
@@ -136,7 +136,7 @@ func compileStatsConfig(
 		compileMetricConfig(p, m, env, report)
 	}
 	p.groupEquivalentMetrics()
-	p.id = fmt.Sprintf("%#v %q %v %v %v", p.rules, p.expressions.sources(), p.customMetrics,
+	p.id = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sources(), p.customMetrics,
 		p.hostFallback, p.idleTimeout)
 	return p, interval, unsupported
 }
@@ -154,7 +154,7 @@ func (p *statsConfig) groupEquivalentMetrics() {
 	for _, metrics := range metricsByKind {
 		for _, metric := range metrics {
 			i := slices.IndexFunc(metrics, func(other int) bool {
-				return reflect.DeepEqual(p.rules[other], p.rules[metric])
+				return reflect.DeepEqual(p.overrideRules[other], p.overrideRules[metric])
 			})
 			p.sameLabelsAs[metric] = metrics[i]
 		}
@@ -175,18 +175,18 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 		}
 		first, last = i, i
 	}
-	r, ok := compileRule(m, &p.expressions, env, report)
+	r, ok := compileOverrideRule(m, &p.expressions, env, report)
 	if !ok {
 		return
 	}
 	for i := first; i <= last; i++ {
-		p.rules[i] = append(p.rules[i], r)
+		p.overrideRules[i] = append(p.overrideRules[i], r)
 	}
 }
 
 // compileRule compiles one MetricConfig and adds its CEL expressions to all. ok
 // is false if the rule must be skipped because its condition is invalid.
-func compileRule(
+func compileOverrideRule(
 	m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any),
 ) (r overrideRule, ok bool) {
 	where := "metrics[" + m.GetName() + "]"
@@ -258,14 +258,14 @@ func (r *overrideRule) applies(values []string) bool {
 
 // isDropped reports whether any of the rules drops the metric for a record with
 // the given expression values.
-func isDropped(rules []overrideRule, values []string) bool {
+func isMetricDropped(rules []overrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r overrideRule) bool { return r.drop && r.applies(values) })
 }
 
 // relabel applies the rules of one metric to its default labels and returns the
 // rendered result. Rules are applied in order, so a later rule's change to a
 // label replaces an earlier one.
-func relabel(rules []overrideRule, labels []labelPair, values []string) string {
+func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []string) string {
 	if len(rules) == 0 {
 		return renderLabels(labels)
 	}

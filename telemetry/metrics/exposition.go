@@ -20,13 +20,13 @@ func (m *Mesh) WritePrometheus(w io.Writer) error { return m.write(w, false) }
 // Prometheus text format. If exemplars is true, the output includes exemplars
 // and must be converted to OpenMetrics.
 func (m *Mesh) write(w io.Writer, exemplars bool) error {
-	m.sweep(m.opts.Now())
+	m.sweepIdleSeries(m.opts.Now())
 	var families [numMetrics][]*metricCell
 	m.mu.Lock()
-	for id, c := range m.cells {
+	for id, c := range m.metricCells {
 		families[id.metric] = append(families[id.metric], c)
 	}
-	count := len(m.byLabels)
+	count := len(m.seriesByLabels)
 	m.mu.Unlock()
 
 	// Write in 64 KiB chunks, because a scrape can be many megabytes.
@@ -40,7 +40,7 @@ func (m *Mesh) write(w io.Writer, exemplars bool) error {
 		writeFamily(&promWriter{w: b, withExemplars: exemplars}, metric, family)
 	}
 	e := &promWriter{w: b}
-	m.custom.write(e, m.opts.Now())
+	m.customSeries.write(e, m.opts.Now())
 	e.writeStrings("# TYPE ", buildInfoMetric, " gauge\n", buildInfoMetric, "{",
 		renderLabels([]labelPair{{"component", "proxy"}, {"tag", m.opts.Version}}), "} 1\n")
 	e.writeStrings("# TYPE waypoint_telemetry_series gauge\nwaypoint_telemetry_series ")

@@ -57,8 +57,8 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	runtime.GC()
 	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before),
 		megabytes(text.n), megabytes(scraped-before))
-	if n := strings.Count(scrapePrefix(t, m), "\n"); n == 0 || len(m.byLabels) != combinations {
-		t.Fatalf("%d label sets are there", len(m.byLabels))
+	if n := strings.Count(scrapePrefix(t, m), "\n"); n == 0 || len(m.seriesByLabels) != combinations {
+		t.Fatalf("%d label sets are there", len(m.seriesByLabels))
 	}
 	if scraped-before > limit {
 		t.Errorf("%d bytes are more than %d", scraped-before, limit)

@@ -39,8 +39,8 @@ type seriesKey struct {
 	// name, but that of a special cluster or the Host header.
 	destinationName string
 	exprValues      string // results of the config's expressions
-	flags           telemetry.Flags
-	code            int32
+	responseFlags   telemetry.Flags
+	responseCode    int32
 	grpcStatus      telemetry.GRPCStatus
 	kind            seriesKind
 	isGRPC, mtls    bool
@@ -66,9 +66,9 @@ type series struct {
 	isOverflow bool        // counts requests beyond MaxSeries
 	deleted    atomic.Bool // expired and removed by a sweep
 
-	lastUsed    atomic.Int64 // Unix time in seconds
-	openConns   atomic.Int64 // open TCP connections prevent expiry
-	idleSeconds int64        // idle timeout; guarded by Mesh.mu
+	lastUsed           atomic.Int64 // Unix time in seconds
+	openConns          atomic.Int64 // open TCP connections prevent expiry
+	idleTimeoutSeconds int64        // idle timeout; guarded by Mesh.mu
 }
 
 // A cellID identifies a [metricCell] as Prometheus does, by its metric and
@@ -92,14 +92,14 @@ type metricCell struct {
 
 // touch records that s was used at the Unix time now. It writes only when the
 // second has changed, to avoid cache line contention between CPUs.
-func (s *series) touch(now int64) {
+func (s *series) markUsed(now int64) {
 	if s.lastUsed.Load() < now {
 		s.lastUsed.Store(now)
 	}
 }
 
 func (s *series) isExpired(now, maxIdleSeconds int64) bool {
-	return s.openConns.Load() == 0 && now-s.lastUsed.Load() > min(s.idleSeconds, maxIdleSeconds)
+	return s.openConns.Load() == 0 && now-s.lastUsed.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
 }
 
 // A histogram counts integer observations per bucket. The counts are made

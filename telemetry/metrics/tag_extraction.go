@@ -36,7 +36,7 @@ func (s *Stats) EnvoyCounter(name string) *Counter {
 	st := s.byKey[k]
 	if st == nil {
 		family, tags := extractTags(name)
-		st = &stat{
+		st = &envoyStat{
 			name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags, labels: renderLabels(tags),
 			counter: &Counter{},
 		}

@@ -33,9 +33,9 @@ type fakeCollector struct {
 	rejectedCount int64 // items reported as rejected
 	errorMessage  string
 
-	httpStatus int
-	retryAfter string
-	rawBody    []byte // if set, replaces the protobuf response
+	httpStatus      int
+	retryAfter      string
+	rawResponseBody []byte // if set, replaces the protobuf response
 }
 
 func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
@@ -60,8 +60,8 @@ func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response = c.traceResponse()
 	}
 	body, _ := proto.Marshal(response) // cannot fail: all strings are UTF-8
-	if c.rawBody != nil {
-		body = c.rawBody
+	if c.rawResponseBody != nil {
+		body = c.rawResponseBody
 	}
 	if c.retryAfter != "" {
 		w.Header().Set("Retry-After", c.retryAfter)
@@ -127,7 +127,7 @@ func dialerTo(addr string) httpservice.Dialer {
 
 // describeOutcome returns a short description of the delivery outcome that err
 // represents.
-func describeOutcome(err error) string {
+func describeExportResult(err error) string {
 	var later *delivery.RetryableError
 	var rejected *delivery.Rejected
 	switch {
@@ -170,10 +170,10 @@ func TestRetryableGRPCCodes(t *testing.T) {
 				want += " after " + delay.String()
 			}
 			c.grpcErr = s.Err()
-			if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != want {
+			if got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != want {
 				t.Errorf("logs, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
-			if got := describeOutcome(Traces(t.Context(), transport,
+			if got := describeExportResult(Traces(t.Context(), transport,
 				&tracepb.ExportTraceServiceRequest{})); got != want {
 				t.Errorf("traces, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
@@ -198,7 +198,7 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 		{503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
 	} {
 		c.httpStatus, c.retryAfter = k.status, k.after
-		if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != k.want {
+		if got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != k.want {
 			t.Errorf("%d, Retry-After %q: %s, want %s", k.status, k.after, got, k.want)
 		}
 	}
@@ -228,13 +228,13 @@ func TestPartialSuccessIsReported(t *testing.T) {
 			"traces over HTTP": Traces(t.Context(), newHTTPTransport(t, c, "/v1/traces"),
 				&tracepb.ExportTraceServiceRequest{}),
 		} {
-			if got := describeOutcome(err); got != want {
+			if got := describeExportResult(err); got != want {
 				t.Errorf("%s: %s, want %s", name, got, want)
 			}
 		}
 	}
 	for _, body := range []string{"", "ok", "{}", "<html></html>"} {
-		c := &fakeCollector{httpStatus: http.StatusOK, rawBody: []byte(body)}
+		c := &fakeCollector{httpStatus: http.StatusOK, rawResponseBody: []byte(body)}
 		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"),
 			&logspb.ExportLogsServiceRequest{}); err != nil {
 			t.Errorf("the answer %s: %v", strconv.Quote(body), err)

@@ -51,22 +51,22 @@ type Watcher struct {
 	// Requests delivers the requests that match the watcher's [Filter].
 	Requests <-chan *Request
 
-	tap    *Tap
-	filter Filter
-	ch     chan *Request
-	missed atomic.Uint64
+	tap          *Tap
+	filter       Filter
+	requestQueue chan *Request
+	missedCount  atomic.Uint64
 
-	mu          sync.Mutex
-	windowStart time.Time
-	windowCount int
+	mu                 sync.Mutex
+	rateWindowStart    time.Time
+	rateWindowRequests int
 }
 
 // Watch subscribes to the requests that match f. The caller must close the
 // returned watcher. Watch returns [ErrTooMany] if the limit on watchers is
 // reached.
 func (t *Tap) Watch(f Filter) (*Watcher, error) {
-	w := &Watcher{tap: t, filter: f, ch: make(chan *Request, watcherQueueSize)}
-	w.Requests = w.ch
+	w := &Watcher{tap: t, filter: f, requestQueue: make(chan *Request, watcherQueueSize)}
+	w.Requests = w.requestQueue
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var all []*Watcher
@@ -100,7 +100,7 @@ func (w *Watcher) Close() {
 
 // Missed returns the number of matching requests that were dropped since the
 // previous call, because they exceeded [PerSecond] or the watcher was too slow.
-func (w *Watcher) Missed() uint64 { return w.missed.Swap(0) }
+func (w *Watcher) Missed() uint64 { return w.missedCount.Swap(0) }
 
 // On reports whether t has any watchers.
 func (t *Tap) On() bool { return t != nil && t.watchers.Load() != nil }
@@ -121,16 +121,16 @@ func (t *Tap) Observe(r *telemetry.Record) {
 			continue
 		}
 		if !w.allowRequest(time.Now()) {
-			w.missed.Add(1)
+			w.missedCount.Add(1)
 			continue
 		}
 		if made == nil {
 			made = newRequest(r)
 		}
 		select {
-		case w.ch <- made:
+		case w.requestQueue <- made:
 		default:
-			w.missed.Add(1)
+			w.missedCount.Add(1)
 		}
 	}
 }
@@ -140,11 +140,11 @@ func (t *Tap) Observe(r *telemetry.Record) {
 func (w *Watcher) allowRequest(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now.Sub(w.windowStart) >= time.Second {
-		w.windowStart, w.windowCount = now, 0
+	if now.Sub(w.rateWindowStart) >= time.Second {
+		w.rateWindowStart, w.rateWindowRequests = now, 0
 	}
-	w.windowCount++
-	return w.windowCount <= PerSecond
+	w.rateWindowRequests++
+	return w.rateWindowRequests <= PerSecond
 }
 
 // truncatedCopy returns a copy of at most maxStringBytes of s. It copies

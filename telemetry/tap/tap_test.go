@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-func newRecord(change func(*telemetry.Record)) *telemetry.Record {
+func newTelemetryRecord(change func(*telemetry.Record)) *telemetry.Record {
 	r := &telemetry.Record{
 		Start: time.Unix(1, 0), Duration: telemetry.MillisOf(1500 * time.Microsecond), Protocol: telemetry.HTTP11,
 		Method: "GET", Path: "/cart/7", Authority: "cart",
@@ -25,7 +25,7 @@ func newRecord(change func(*telemetry.Record)) *telemetry.Record {
 	return r
 }
 
-func markDenied(r *telemetry.Record) {
+func markRecordDenied(r *telemetry.Record) {
 	r.ResponseCode = 403
 	r.Authz = telemetry.Authz{
 		Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"}, Detail: `method is "POST", wanted "GET"`,
@@ -40,24 +40,24 @@ func TestFilterMatch(t *testing.T) {
 		record *telemetry.Record
 		want   bool
 	}{
-		"everything":       {tap.Filter{}, newRecord(nil), true},
-		"part of the host": {tap.Filter{Service: "Cart.shop"}, newRecord(nil), true},
-		"another service":  {tap.Filter{Service: "books"}, newRecord(nil), false},
-		"path":             {tap.Filter{Path: "/cart"}, newRecord(nil), true},
-		"another path":     {tap.Filter{Path: "/books"}, newRecord(nil), false},
-		"client":           {tap.Filter{Client: "ns/web/"}, newRecord(nil), true},
-		"another client":   {tap.Filter{Client: "ns/ops/"}, newRecord(nil), false},
-		"status":           {tap.Filter{Status: "200"}, newRecord(nil), true},
+		"everything":       {tap.Filter{}, newTelemetryRecord(nil), true},
+		"part of the host": {tap.Filter{Service: "Cart.shop"}, newTelemetryRecord(nil), true},
+		"another service":  {tap.Filter{Service: "books"}, newTelemetryRecord(nil), false},
+		"path":             {tap.Filter{Path: "/cart"}, newTelemetryRecord(nil), true},
+		"another path":     {tap.Filter{Path: "/books"}, newTelemetryRecord(nil), false},
+		"client":           {tap.Filter{Client: "ns/web/"}, newTelemetryRecord(nil), true},
+		"another client":   {tap.Filter{Client: "ns/ops/"}, newTelemetryRecord(nil), false},
+		"status":           {tap.Filter{Status: "200"}, newTelemetryRecord(nil), true},
 		"class": {
-			tap.Filter{Status: "5XX"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 503 }), true,
+			tap.Filter{Status: "5XX"}, newTelemetryRecord(func(r *telemetry.Record) { r.ResponseCode = 503 }), true,
 		},
-		"another class": {tap.Filter{Status: "5xx"}, newRecord(nil), false},
-		"denied":        {tap.Filter{Status: "denied"}, newRecord(markDenied), true},
-		"not denied":    {tap.Filter{Status: "denied"}, newRecord(nil), false},
+		"another class": {tap.Filter{Status: "5xx"}, newTelemetryRecord(nil), false},
+		"denied":        {tap.Filter{Status: "denied"}, newTelemetryRecord(markRecordDenied), true},
+		"not denied":    {tap.Filter{Status: "denied"}, newTelemetryRecord(nil), false},
 		"failed": {
-			tap.Filter{Status: "failed"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 0 }), true,
+			tap.Filter{Status: "failed"}, newTelemetryRecord(func(r *telemetry.Record) { r.ResponseCode = 0 }), true,
 		},
-		"no failure": {tap.Filter{Status: "failed"}, newRecord(nil), false},
+		"no failure": {tap.Filter{Status: "failed"}, newTelemetryRecord(nil), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tc.filter.Check(); err != nil {
@@ -84,7 +84,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	if err != nil || !all.On() {
 		t.Fatal(err)
 	}
-	all.Observe(newRecord(markDenied))
+	all.Observe(newTelemetryRecord(markRecordDenied))
 	got := <-w.Requests
 	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` ||
 		got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
@@ -95,7 +95,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	if all.On() {
 		t.Error("somebody still looks")
 	}
-	all.Observe(newRecord(nil)) // there are no watchers left
+	all.Observe(newTelemetryRecord(nil)) // there are no watchers left
 }
 
 // TestWatcherLimits verifies that a watcher never blocks Observe, that missed
@@ -107,7 +107,7 @@ func TestWatcherLimits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	long := newRecord(func(r *telemetry.Record) { r.Path = "/" + strings.Repeat("x", 10_000) })
+	long := newTelemetryRecord(func(r *telemetry.Record) { r.Path = "/" + strings.Repeat("x", 10_000) })
 	const sent = 3 * tap.PerSecond
 	for range sent {
 		all.Observe(long)

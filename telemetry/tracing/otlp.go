@@ -37,7 +37,7 @@ func reportUnsupportedOTel(c *tracev3.OpenTelemetryConfig, report func(string, .
 
 // newOTLPExporter returns an exporter that sends spans to an OpenTelemetry
 // collector.
-func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, error) {
+func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter, error) {
 	resource, err := buildOTelResource(c, o)
 	if err != nil {
 		return nil, fmt.Errorf("resource_detectors: %w", err)
@@ -50,7 +50,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, err
 	if boolDefaultTrue(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
-	return &exporter{timeout: to.Timeout, close: to.Close, send: func(ctx context.Context, batch []finishedSpan) error {
+	return &spanExporter{timeout: to.Timeout, close: to.Close, send: func(ctx context.Context, batch []finishedSpan) error {
 		spans := make([]*tracepb.Span, len(batch))
 		for i := range batch {
 			spans[i] = toOTLPSpan(&batch[i])
@@ -68,7 +68,7 @@ func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetVal
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{
-		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow),
+		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceIDHigh), f.ctx.traceIDLow),
 		SpanId:  binary.BigEndian.AppendUint64(nil, f.ctx.id),
 		Flags:   uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
 		Name:    toValidUTF8(f.name), // tracing.operation may include a header

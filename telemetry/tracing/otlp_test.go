@@ -71,7 +71,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 		}, `"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := NewProvider(testOptions(dialTo(c.start(&partialSuccessCollector{t: t}))))
+			p := NewProvider(testOptions(collectorDialerTo(c.start(&partialSuccessCollector{t: t}))))
 			tr := newTracer(t, p, otelTracingJSON(c.config))
 			for range 10 {
 				s := tr.Start(headerMap{}, Sampled)
@@ -178,8 +178,8 @@ func (d blackholeConn) Write(b []byte) (int, error) {
 // Envoy, and that later detectors override earlier ones.
 func TestResourceDetectors(t *testing.T) {
 	files := map[string]string{
-		dynatraceFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
-		dynatraceFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
+		dynatraceMetadataFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
+		dynatraceMetadataFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
 	}
 	o := testOptions(nil)
 	o.ReadFile = func(name string) ([]byte, error) {
@@ -220,7 +220,7 @@ func TestResourceDetectors(t *testing.T) {
 // limits the number of new traces even though istiod configures 100% sampling.
 // Traces that a caller started are not limited.
 func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
-	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	sampler := `{"name":"envoy.tracers.opentelemetry.samplers.dynatrace","typed_config":{"@type":"type.googleapis.com/envoy.extensions.tracers.opentelemetry.samplers.v3.DynatraceSamplerConfig","tenant":"a","root_spans_per_minute":100}}`
 	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":`+sampler))
@@ -241,7 +241,7 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 	var r rootSpanLimiter
 	count := func(at time.Time, requests int) (n int) {
 		for range requests {
-			if r.shouldSample(1000, at, randomID()) {
+			if r.shouldSample(1000, at, randomNonZeroID()) {
 				n++
 			}
 		}

@@ -45,13 +45,13 @@ func (h Header) String() string { return headerNames[h] }
 // A spanContext identifies a span within its trace and holds the state that is
 // propagated with it.
 type spanContext struct {
-	traceHigh, traceLow uint64
-	id, parentID        uint64 // parentID is 0 for a root span
-	sampled             bool
-	sharedWithCaller    bool // Zipkin's shared_span_context applies
-	b3SingleHeader      bool // B3 was received, and is sent, as one header
-	traceState          string
-	orphanTraceState    bool // tracestate without a valid traceparent
+	traceIDHigh, traceIDLow uint64
+	id, parentID            uint64 // parentID is 0 for a root span
+	sampled                 bool
+	sharedWithCaller        bool // Zipkin's shared_span_context applies
+	usesB3SingleHeader      bool // B3 was received, and is sent, as one header
+	traceState              string
+	hasOrphanTraceState     bool // tracestate without a valid traceparent
 	// rootTraceparent holds the IDs of a new root span as a pregenerated
 	// traceparent value; see ids.go. It is empty if the IDs are stored only as
 	// numbers. If it is set, the numeric IDs are filled in only when the span
@@ -59,17 +59,17 @@ type spanContext struct {
 	rootTraceparent string
 }
 
-func (c *spanContext) isValid() bool { return c.traceHigh|c.traceLow != 0 && c.id != 0 }
+func (c *spanContext) isValid() bool { return c.traceIDHigh|c.traceIDLow != 0 && c.id != 0 }
 
 // traceID returns the trace ID as 16 or 32 hexadecimal digits.
 func (c *spanContext) traceID() string {
 	if c.rootTraceparent != "" {
 		return c.rootTraceparent[traceIDOffset : spanIDOffset-1]
 	}
-	if c.traceHigh == 0 {
-		return formatHex64(c.traceLow)
+	if c.traceIDHigh == 0 {
+		return formatHex64(c.traceIDLow)
 	}
-	return formatHex64(c.traceHigh) + formatHex64(c.traceLow)
+	return formatHex64(c.traceIDHigh) + formatHex64(c.traceIDLow)
 }
 
 // spanID returns the span ID as 16 hexadecimal digits.
@@ -108,12 +108,12 @@ func parseTraceID(s string) (high, low uint64, ok bool) {
 
 // An incomingContext is the trace context extracted from a request's headers: a
 // parent span and a sampling decision. Either may be missing.
-type incomingContext struct {
-	parent           spanContext
-	hasParent        bool // whether parent is set
-	sampled          *bool
-	b3SingleHeader   bool // received in the single b3 header
-	orphanTraceState bool // tracestate without a valid traceparent
+type incomingTraceContext struct {
+	parent              spanContext
+	hasParent           bool // whether parent is set
+	sampled             *bool
+	usesB3SingleHeader  bool // received in the single b3 header
+	hasOrphanTraceState bool // tracestate without a valid traceparent
 }
 
 var sampledTrue, sampledFalse = true, false
@@ -157,20 +157,20 @@ func parseUnpaddedHex64(s string) (uint64, bool) {
 // single b3 header, or from the x-b3-* headers if there is none. Invalid IDs
 // are treated as absent, so a new trace is started. Envoy would not trace such
 // a request at all.
-func extractB3(h telemetry.Headers) (in incomingContext) {
+func extractB3(h telemetry.Headers) (in incomingTraceContext) {
 	get := func(name string) string { v, _ := h.Get(name); return v }
 	if single := get("b3"); single != "" {
 		p := strings.Split(single, "-")
 		if len(p) == 1 {
 			in.sampled = parseB3SamplingState(p[0])
-			in.b3SingleHeader = in.sampled != nil
+			in.usesB3SingleHeader = in.sampled != nil
 			return in
 		}
-		in.parent.traceHigh, in.parent.traceLow, in.hasParent = parseTraceID(p[0])
+		in.parent.traceIDHigh, in.parent.traceIDLow, in.hasParent = parseTraceID(p[0])
 		span, ok := parseHex64(p[1])
 		in.parent.id = span
 		in.hasParent = in.hasParent && ok && in.parent.isValid()
-		in.b3SingleHeader = in.hasParent
+		in.usesB3SingleHeader = in.hasParent
 		if len(p) > 2 {
 			in.sampled = parseB3SamplingState(p[2])
 		}
@@ -185,9 +185,9 @@ func extractB3(h telemetry.Headers) (in incomingContext) {
 	}
 	var spanOK bool
 	if id := get("x-b3-traceid"); len(id) == 32 {
-		in.parent.traceHigh, in.parent.traceLow, in.hasParent = parseTraceID(id)
+		in.parent.traceIDHigh, in.parent.traceIDLow, in.hasParent = parseTraceID(id)
 	} else {
-		in.parent.traceLow, in.hasParent = parseUnpaddedHex64(id)
+		in.parent.traceIDLow, in.hasParent = parseUnpaddedHex64(id)
 	}
 	in.parent.id, spanOK = parseUnpaddedHex64(get("x-b3-spanid"))
 	in.parent.parentID, _ = parseUnpaddedHex64(get("x-b3-parentspanid"))
@@ -208,7 +208,7 @@ func injectB3(c Carrier, s *spanContext) {
 	if s.parentID != 0 {
 		parent = formatHex64(s.parentID)
 	}
-	if s.b3SingleHeader {
+	if s.usesB3SingleHeader {
 		v := s.traceID() + "-" + s.spanID() + "-" + sampled
 		if parent != "" {
 			v += "-" + parent
@@ -234,9 +234,9 @@ func injectB3(c Carrier, s *spanContext) {
 // (W3C Trace Context, section 3). Repeated tracestate headers form one list. A
 // malformed traceparent is treated as absent, except that uppercase digits are
 // accepted, as in Envoy.
-func extractW3C(h telemetry.Headers) (in incomingContext) {
+func extractW3C(h telemetry.Headers) (in incomingTraceContext) {
 	state, _ := h.Get("tracestate")
-	none := incomingContext{orphanTraceState: state != ""}
+	none := incomingTraceContext{hasOrphanTraceState: state != ""}
 	s, _ := h.Get("traceparent")
 	s = strings.ToLower(strings.TrimSpace(s))
 	if len(s) < 55 || s[2] != '-' || s[35] != '-' || s[52] != '-' {
@@ -251,7 +251,7 @@ func extractW3C(h telemetry.Headers) (in incomingContext) {
 		return none
 	}
 	var ok1, ok2 bool
-	in.parent.traceHigh, in.parent.traceLow, ok1 = parseTraceID(s[3:35])
+	in.parent.traceIDHigh, in.parent.traceIDLow, ok1 = parseTraceID(s[3:35])
 	in.parent.id, ok2 = parseHex64(s[36:52])
 	if !ok1 || !ok2 || !in.parent.isValid() {
 		return none
@@ -270,7 +270,7 @@ func injectW3C(c Carrier, s *spanContext) {
 		if s.sampled {
 			flags = "01"
 		}
-		c.Set(Traceparent, "00-"+formatHex64(s.traceHigh)+formatHex64(s.traceLow)+"-"+formatHex64(s.id)+"-"+flags)
+		c.Set(Traceparent, "00-"+formatHex64(s.traceIDHigh)+formatHex64(s.traceIDLow)+"-"+formatHex64(s.id)+"-"+flags)
 	case s.sampled:
 		c.Set(Traceparent, s.rootTraceparent[:spanIDEnd]+"-01")
 	default:
@@ -284,7 +284,7 @@ func injectW3C(c Carrier, s *spanContext) {
 func injectTraceState(c Carrier, s *spanContext) {
 	if s.traceState != "" {
 		c.Set(Tracestate, s.traceState)
-	} else if s.orphanTraceState {
+	} else if s.hasOrphanTraceState {
 		c.Del(Tracestate)
 	}
 }

@@ -50,18 +50,18 @@ func TestSamplingDecision(t *testing.T) {
 		{"no number, but a reason", `{}`, headerMap{}, "zzzzzzzz-0b1c-9f3a-8f7e-1c2b3a4d5e6f", NotTraced, 0},
 	} {
 		got, reason := newTracer(t, p, c.config).Decide(c.headers, c.id)
-		if reason != c.want || c.digit != 0 && got[reasonDigitIndex] != c.digit || c.digit == 0 && got != c.id {
+		if reason != c.want || c.digit != 0 && got[traceReasonDigitIndex] != c.digit || c.digit == 0 && got != c.id {
 			t.Errorf("%s: %s %v", c.name, got, reason)
 		}
 	}
-	tr, _, err := p.Tracer(parseTracing(t, `{}`), RequestIDConfig{})
+	tr, _, err := p.Tracer(parseTracingConfig(t, `{}`), RequestIDConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, reason := tr.Decide(headerMap{}, low); got != low || reason != Sampled {
 		t.Errorf("without packing: %s %v", got, reason)
 	}
-	tr, _, err = p.Tracer(parseTracing(t, `{"random_sampling":{"value":0}}`), RequestIDConfig{UseForSampling: true})
+	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`), RequestIDConfig{UseForSampling: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,8 +104,8 @@ func BenchmarkRequestID(b *testing.B) {
 // headers.
 func TestExtractTraceContext(t *testing.T) {
 	const trace, span = "463ac35c9f6413ad48485a3953bb6124", "a2fb4a1d1a96d312"
-	b3 := func(h headerMap) (string, string, string) { return describeIncoming(extractB3(h)) }
-	w3c := func(h headerMap) (string, string, string) { return describeIncoming(extractW3C(h)) }
+	b3 := func(h headerMap) (string, string, string) { return describeIncomingContext(extractB3(h)) }
+	w3c := func(h headerMap) (string, string, string) { return describeIncomingContext(extractW3C(h)) }
 	for _, c := range []struct {
 		name                string
 		extract             func(headerMap) (string, string, string)
@@ -172,7 +172,7 @@ func TestExtractTraceContext(t *testing.T) {
 	}
 }
 
-func describeIncoming(in incomingContext) (trace, span, sampled string) {
+func describeIncomingContext(in incomingTraceContext) (trace, span, sampled string) {
 	sampled = "-"
 	if in.sampled != nil {
 		sampled = map[bool]string{true: "yes", false: "no"}[*in.sampled]
@@ -187,7 +187,7 @@ func describeIncoming(in incomingContext) (trace, span, sampled string) {
 // context is read if there is no B3 context, and both formats are injected.
 func TestB3FallsBackToW3C(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	defer closeProvider(t, p)
 	tr := newTracer(t, p, zipkinTracingJSON(`,"trace_context_option":"USE_B3_WITH_W3C_PROPAGATION"`))
 	span := tr.Start(headerMap{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}, NotTraced)
@@ -202,7 +202,7 @@ func TestB3FallsBackToW3C(t *testing.T) {
 // TestB3HeaderFormIsPreserved verifies that B3 context is injected in the form
 // that the caller used, and never in both forms.
 func TestB3HeaderFormIsPreserved(t *testing.T) {
-	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	tr := newTracer(t, p, zipkinTracingJSON(""))
 	for _, c := range []struct {
@@ -236,7 +236,7 @@ func TestB3HeaderFormIsPreserved(t *testing.T) {
 // TestTraceIDOptions covers shared spans, 64-bit trace IDs, timestamped trace
 // IDs and no_context_propagation.
 func TestTraceIDOptions(t *testing.T) {
-	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	config := func(from, to string) string {
 		return regexp.MustCompile(regexp.QuoteMeta(from)).ReplaceAllString(zipkinTracingJSON(""), to)
@@ -257,7 +257,7 @@ func TestTraceIDOptions(t *testing.T) {
 	}
 	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
 		`"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
-	if ts := stamped.ctx.traceHigh >> 32; ts < 1700000000 {
+	if ts := stamped.ctx.traceIDHigh >> 32; ts < 1700000000 {
 		t.Errorf("timestamp in the id: %d", ts)
 	}
 	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
@@ -280,7 +280,7 @@ func TestTraceIDOptions(t *testing.T) {
 // sampling on or off for a mirrored request without affecting the original
 // span.
 func TestSampleOverridesDecisionForMirror(t *testing.T) {
-	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	for name, tr := range map[string]*Tracer{
 		"traceparent":  newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)),
@@ -305,7 +305,7 @@ func FuzzExtract(f *testing.F) {
 	f.Add("463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-1", "463ac35c9f6413ad",
 		"00-463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-01")
 	f.Fuzz(func(t *testing.T, single, multi, traceparent string) {
-		for _, in := range []incomingContext{
+		for _, in := range []incomingTraceContext{
 			extractB3(headerMap{"b3": single}), extractB3(headerMap{"x-b3-traceid": multi, "x-b3-spanid": multi}),
 			extractW3C(headerMap{"traceparent": traceparent}),
 		} {
@@ -318,7 +318,7 @@ func FuzzExtract(f *testing.F) {
 			b3, w3c := headerMap{}, headerMap{}
 			injectB3(b3, &in.parent)
 			injectW3C(w3c, &in.parent)
-			for _, h := range []incomingContext{extractB3(b3), extractW3C(w3c)} {
+			for _, h := range []incomingTraceContext{extractB3(b3), extractW3C(w3c)} {
 				if !h.hasParent || h.parent.traceID() != in.parent.traceID() || h.parent.id != in.parent.id {
 					t.Errorf("%+v comes back as %+v", in.parent, h.parent)
 				}

@@ -64,13 +64,13 @@ type Counts struct {
 // A Provider creates tracers and owns the span exporters that they share. A
 // process needs only one. Its methods are safe for concurrent use.
 type Provider struct {
-	opts   Options
-	counts delivery.Counts
+	opts       Options
+	spanCounts delivery.Counts
 
-	mu        sync.Mutex
-	exporters map[string]*sharedExporter
-	warnedAt  map[string]time.Time // when each warning was last logged
-	draining  sync.WaitGroup       // released exporters that are still sending
+	mu                sync.Mutex
+	exporters         map[string]*sharedExporter
+	lastWarningTimes  map[string]time.Time // when each warning was last logged
+	drainingExporters sync.WaitGroup       // released exporters that are still sending
 }
 
 // NewProvider returns a Provider that has no exporters yet.
@@ -81,17 +81,17 @@ func NewProvider(o Options) *Provider {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, warnedAt: map[string]time.Time{}}
+	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, lastWarningTimes: map[string]time.Time{}}
 }
 
 // Counts returns the current delivery counters, for export as metrics.
 func (p *Provider) Counts() Counts {
-	return Counts{p.counts.Sent.Load(), p.counts.Dropped.Load(), p.counts.Failed.Load()}
+	return Counts{p.spanCounts.Sent.Load(), p.spanCounts.Dropped.Load(), p.spanCounts.Failed.Load()}
 }
 
 // An exporter sends batches of spans to one collector. Its fields correspond to
 // Send, Close and Timeout in [delivery.QueueOptions].
-type exporter struct {
+type spanExporter struct {
 	send    func(ctx context.Context, batch []finishedSpan) error
 	close   func()
 	timeout time.Duration
@@ -104,9 +104,9 @@ type exporter struct {
 // a gRPC server, so one client's long headers cannot cause other clients' spans
 // to be rejected. Batches grow to that size while spans are waiting, because a
 // round trip to the collector takes tens of milliseconds on a busy proxy.
-func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
+func newSpanQueue(out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
-		Send: out.send, Close: out.close, Size: finishedSpan.size, Timeout: out.timeout,
+		Send: out.send, Close: out.close, Size: finishedSpan.sizeBytes, Timeout: out.timeout,
 		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
 		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
 		Flush:   time.Second, Idle: 5 * time.Minute, Counts: counts,
@@ -120,15 +120,15 @@ const spanBatchSize = 100 // spans per batch, about 100 KiB
 // same provider configuration.
 type sharedExporter struct {
 	*delivery.Queue[finishedSpan]
-	configKey   string
-	refCount    int // guarded by Provider.mu
-	rootLimiter rootSpanLimiter
+	configKey       string
+	refCount        int // guarded by Provider.mu
+	rootSpanLimiter rootSpanLimiter
 }
 
 // acquireExporter returns the shared exporter for the provider configuration c
 // and increments its reference count. If there is none yet, it calls start to
 // create one.
-func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*exporter, error)) (*sharedExporter, error) {
+func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*spanExporter, error)) (*sharedExporter, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*expor
 			return nil, err
 		}
 		log := p.opts.Log.With("provider", c.GetName(), "cluster", collectorCluster(c.GetTypedConfig()))
-		e = &sharedExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.counts, log), configKey: key}
+		e = &sharedExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.spanCounts, log), configKey: key}
 		p.exporters[key] = e
 	}
 	e.refCount++
@@ -161,7 +161,7 @@ func (p *Provider) releaseExporter(e *sharedExporter) {
 	}
 	delete(p.exporters, e.configKey)
 	// No deadline is needed, because each request has its own timeout.
-	p.draining.Go(func() { e.Stop(context.Background()) })
+	p.drainingExporters.Go(func() { e.Stop(context.Background()) })
 }
 
 // Close stops all exporters after sending their queued spans, and abandons any
@@ -178,7 +178,7 @@ func (p *Provider) Close(ctx context.Context) {
 	}
 	wg.Wait()
 	done := make(chan struct{})
-	go func() { p.draining.Wait(); close(done) }()
+	go func() { p.drainingExporters.Wait(); close(done) }()
 	select {
 	case <-done:
 	case <-ctx.Done():

@@ -23,11 +23,11 @@ const (
 )
 
 const (
-	uuidLength       = 36
-	reasonDigitIndex = 14 // the UUID's version digit: "xxxxxxxx-xxxx-4xxx-…"
+	uuidLength            = 36
+	traceReasonDigitIndex = 14 // the UUID's version digit: "xxxxxxxx-xxxx-4xxx-…"
 )
 
-var reasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
+var traceReasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
 
 // rngPool holds ChaCha8 generators seeded from crypto/rand, about one per CPU.
 // A request ID must not be predictable from other IDs. ChaCha8 guarantees that:
@@ -114,7 +114,7 @@ func ReasonOf(id string) Reason {
 		return NotTraced
 	}
 	for r := Sampled; r <= ClientForced; r++ {
-		if id[reasonDigitIndex] == reasonDigits[r] {
+		if id[traceReasonDigitIndex] == traceReasonDigits[r] {
 			return r
 		}
 	}
@@ -124,10 +124,10 @@ func ReasonOf(id string) Reason {
 // WithReason returns id with the tracing decision r encoded in it. It returns
 // id unchanged if id does not have the length of a UUID.
 func WithReason(id string, r Reason) string {
-	if len(id) != uuidLength || id[reasonDigitIndex] == reasonDigits[r] {
+	if len(id) != uuidLength || id[traceReasonDigitIndex] == traceReasonDigits[r] {
 		return id
 	}
-	return id[:reasonDigitIndex] + string(reasonDigits[r]) + id[reasonDigitIndex+1:]
+	return id[:traceReasonDigitIndex] + string(traceReasonDigits[r]) + id[traceReasonDigitIndex+1:]
 }
 
 // hexDigitValues maps each hexadecimal digit to its value, and every other byte
@@ -148,7 +148,7 @@ var hexDigitValues = func() (t [256]int8) {
 // samplingValue derives a number from 0 to 9999 from a request ID, for
 // comparison with the sampling rates. ok is false if id does not start with
 // eight hexadecimal digits.
-func samplingValue(id string) (n uint64, ok bool) {
+func samplingValueFromID(id string) (n uint64, ok bool) {
 	if len(id) < 8 {
 		return 0, false
 	}

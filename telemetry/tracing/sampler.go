@@ -11,7 +11,7 @@ import (
 
 // defaultRootsPerMinute is the default root_spans_per_minute of Envoy's
 // Dynatrace sampler.
-const defaultRootsPerMinute = 1000
+const defaultRootSpansPerMinute = 1000
 
 // rootSpanLimit returns the number of traces per minute that the Dynatrace
 // sampler s allows to start at this proxy. It returns 0, meaning no limit, for
@@ -22,13 +22,13 @@ func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 	if !s.GetTypedConfig().MessageIs(c) || s.GetTypedConfig().UnmarshalTo(c) != nil {
 		return 0
 	}
-	return cmp.Or(c.GetRootSpansPerMinute(), defaultRootsPerMinute)
+	return cmp.Or(c.GetRootSpansPerMinute(), defaultRootSpansPerMinute)
 }
 
 // A rootSpanLimiter limits the number of new traces per minute by counting the
 // requests that could start one. The zero value is ready to use and is safe for
 // concurrent use.
-type rootSpanLimiter struct{ minute, count atomic.Int64 }
+type rootSpanLimiter struct{ currentMinute, requestCount atomic.Int64 }
 
 // shouldSample reports whether a request should start a sampled trace. In each
 // minute, the first perMinute/2 requests are all sampled. Half of the next
@@ -36,10 +36,10 @@ type rootSpanLimiter struct{ minute, count atomic.Int64 }
 // random, which is taken from the trace ID, make the choice.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
-	if last := r.minute.Load(); last != minute && r.minute.CompareAndSwap(last, minute) {
-		r.count.Store(0)
+	if last := r.currentMinute.Load(); last != minute && r.currentMinute.CompareAndSwap(last, minute) {
+		r.requestCount.Store(0)
 	}
 	// The count is never negative.
-	halvings := min(uint64(r.count.Add(1)-1)/uint64(max(perMinute/2, 1)), 63)
+	halvings := min(uint64(r.requestCount.Add(1)-1)/uint64(max(perMinute/2, 1)), 63)
 	return random&(1<<halvings-1) == 0
 }

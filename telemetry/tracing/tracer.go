@@ -36,19 +36,19 @@ type Tracer struct {
 	exporter *sharedExporter // nil if no provider is configured
 
 	clientSampling, randomSampling, overallSampling uint64 // sampling rates out of 10,000
-	requestID                                       RequestIDConfig
-	maxPathLength                                   int
-	operation                                       *format.Format
+	requestIDConfig                                 RequestIDConfig
+	maxPathTagLength                                int
+	operationFormat                                 *format.Format
 	customTags                                      []customtag.Tag
 
-	propagation       propagationFormat
-	noPropagation     bool
-	verbose           bool
-	traceID128Bit     bool
-	timestampTraceIDs bool // trace IDs start with a timestamp
-	sharedSpanContext bool
+	propagation         propagationFormat
+	propagationDisabled bool
+	addsVerboseEvents   bool
+	traceID128Bit       bool
+	timestampTraceIDs   bool // trace IDs start with a timestamp
+	sharedSpanContext   bool
 
-	rootsPerMinute uint32 // 0 means no limit
+	rootSpansPerMinute uint32 // 0 means no limit
 }
 
 // Tracer compiles HttpConnectionManager.tracing. id is the request ID
@@ -72,14 +72,14 @@ func (p *Provider) Tracer(
 	}
 	report := func(f string, args ...any) { unsupported = append(unsupported, "tracing."+fmt.Sprintf(f, args...)) }
 	t = &Tracer{
-		provider: p, requestID: id,
+		provider: p, requestIDConfig: id,
 		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()),
 		overallSampling: toBasisPoints(c.GetOverallSampling()),
 		// Envoy's default path length is 256.
-		maxPathLength: 256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(),
+		maxPathTagLength: 256, propagationDisabled: c.GetNoContextPropagation(), addsVerboseEvents: c.GetVerbose(),
 	}
 	if v := c.GetMaxPathTagLength(); v != nil {
-		t.maxPathLength = int(v.GetValue())
+		t.maxPathTagLength = int(v.GetValue())
 	}
 	if c.GetSpawnUpstreamSpan().GetValue() {
 		report("spawn_upstream_span: ignored; only one span is created per request")
@@ -90,7 +90,7 @@ func (p *Provider) Tracer(
 	o := p.opts.Format
 	o.OmitEmpty = true
 	if op := c.GetOperation(); op != "" {
-		if t.operation, err = format.Compile(op, o); err != nil {
+		if t.operationFormat, err = format.Compile(op, o); err != nil {
 			return nil, unsupported, fmt.Errorf("tracing.operation: %w", err)
 		}
 	}
@@ -140,7 +140,7 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 			report("provider %s.split_spans_for_request: ignored; only one span is created per request", c.GetName())
 		}
 		var err error
-		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) {
+		t.exporter, err = t.provider.acquireExporter(c, func() (*spanExporter, error) {
 			return newZipkinExporter(z, &t.provider.opts)
 		})
 		return err
@@ -149,10 +149,10 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 		if err := config.UnmarshalTo(o); err != nil {
 			return err
 		}
-		t.propagation, t.traceID128Bit, t.rootsPerMinute = propagateW3C, true, rootSpanLimit(o.GetSampler())
+		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true, rootSpanLimit(o.GetSampler())
 		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
-		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) {
+		t.exporter, err = t.provider.acquireExporter(c, func() (*spanExporter, error) {
 			return newOTLPExporter(o, &t.provider.opts)
 		})
 		return err
@@ -177,24 +177,24 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	if t == nil {
 		return id, NotTraced
 	}
-	if !t.requestID.UseForSampling {
+	if !t.requestIDConfig.UseForSampling {
 		// In this case Envoy leaves sampling to the tracer, and the supported
 		// tracers have no sampler.
 		return id, Sampled
 	}
-	n, ok := samplingValue(id)
+	n, ok := samplingValueFromID(id)
 	if !ok {
 		// As in Envoy, a request is not sampled if no number can be derived
 		// from its ID.
 		return id, NotTraced
 	}
 	reason := NotTraced
-	if t.requestID.PackReason { // otherwise the digit carries no decision
+	if t.requestIDConfig.PackReason { // otherwise the digit carries no decision
 		reason = ReasonOf(id)
 	}
 	if reason == NotTraced {
 		switch {
-		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomID()%10000 < t.clientSampling):
+		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomNonZeroID()%10000 < t.clientSampling):
 			// Client sampling uses an independent random number, as in Envoy.
 			reason = ClientForced
 		case hasHeader(h, "x-envoy-force-trace"):
@@ -209,7 +209,7 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	case reason == NotTraced:
 		return id, NotTraced // Envoy leaves the ID unchanged here
 	}
-	if t.requestID.PackReason {
+	if t.requestIDConfig.PackReason {
 		id = WithReason(id, reason)
 	}
 	return id, reason
@@ -238,7 +238,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	if t == nil || t.exporter == nil {
 		return Span{}
 	}
-	var in incomingContext
+	var in incomingTraceContext
 	if h != nil {
 		in = t.extractContext(h)
 	}
@@ -249,20 +249,20 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.ctx.sharedWithCaller = true
 	case in.hasParent:
 		s.ctx = spanContext{
-			traceHigh: in.parent.traceHigh, traceLow: in.parent.traceLow, parentID: in.parent.id, id: randomID(),
+			traceIDHigh: in.parent.traceIDHigh, traceIDLow: in.parent.traceIDLow, parentID: in.parent.id, id: randomNonZeroID(),
 			traceState: in.parent.traceState,
 		}
 	default:
 		s.ctx = t.newRootContext()
 	}
-	s.ctx.b3SingleHeader, s.ctx.orphanTraceState = in.b3SingleHeader, in.orphanTraceState
+	s.ctx.usesB3SingleHeader, s.ctx.hasOrphanTraceState = in.usesB3SingleHeader, in.hasOrphanTraceState
 	s.ctx.sampled = reason != NotTraced
 	switch {
 	case in.sampled != nil:
 		s.ctx.sampled = *in.sampled
-	case s.ctx.sampled && t.rootsPerMinute > 0:
+	case s.ctx.sampled && t.rootSpansPerMinute > 0:
 		s.ctx.parseRootIDs()
-		s.ctx.sampled = t.exporter.rootLimiter.shouldSample(t.rootsPerMinute, time.Now(), s.ctx.traceLow)
+		s.ctx.sampled = t.exporter.rootSpanLimiter.shouldSample(t.rootSpansPerMinute, time.Now(), s.ctx.traceIDLow)
 	}
 	if s.ctx.sampled && s.ctx.rootTraceparent != "" {
 		s.ctx.parseRootIDs()
@@ -270,7 +270,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	return s
 }
 
-func (t *Tracer) extractContext(h telemetry.Headers) incomingContext {
+func (t *Tracer) extractContext(h telemetry.Headers) incomingTraceContext {
 	switch t.propagation {
 	case propagateB3, propagateB3AndW3C:
 		in := extractB3(h)
@@ -286,7 +286,7 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingContext {
 	case propagateW3C:
 		return extractW3C(h)
 	}
-	return incomingContext{}
+	return incomingTraceContext{}
 }
 
 func (t *Tracer) newRootContext() spanContext {
@@ -296,21 +296,21 @@ func (t *Tracer) newRootContext() spanContext {
 		}
 		return spanContext{rootTraceparent: zipkinRootIDs.nextID()}
 	}
-	c := spanContext{traceLow: randomID()}
-	c.id = c.traceLow // as in Envoy's Zipkin tracer
+	c := spanContext{traceIDLow: randomNonZeroID()}
+	c.id = c.traceIDLow // as in Envoy's Zipkin tracer
 	if t.propagation == propagateW3C {
-		c.id = randomID()
+		c.id = randomNonZeroID()
 	}
 	if t.traceID128Bit {
-		c.traceHigh = randomID()
+		c.traceIDHigh = randomNonZeroID()
 	}
 	if t.timestampTraceIDs {
 		stamp := uint64(time.Now().Unix()) << 32
 		if t.traceID128Bit {
-			c.traceHigh = stamp | c.traceHigh&0xffffffff
+			c.traceIDHigh = stamp | c.traceIDHigh&0xffffffff
 		} else {
-			c.traceLow = stamp | c.traceLow&0xffffffff
-			c.id = c.traceLow
+			c.traceIDLow = stamp | c.traceIDLow&0xffffffff
+			c.id = c.traceIDLow
 		}
 	}
 	return c
@@ -319,7 +319,7 @@ func (t *Tracer) newRootContext() spanContext {
 // Inject writes the span's trace context to the upstream request headers c,
 // unless no_context_propagation is configured.
 func (s *Span) Inject(c Carrier) {
-	if s.tracer == nil || s.tracer.noPropagation {
+	if s.tracer == nil || s.tracer.propagationDisabled {
 		return
 	}
 	switch s.tracer.propagation {
@@ -379,8 +379,8 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 		return
 	}
 	t := s.tracer
-	if t.operation != nil {
-		if v, ok := t.operation.Value(r); ok {
+	if t.operationFormat != nil {
+		if v, ok := t.operationFormat.Value(r); ok {
 			operation = v
 		}
 	}
@@ -391,7 +391,7 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	d, _ := r.Duration.Get()
 	f := finishedSpan{ctx: s.ctx, name: operation, start: r.Start, duration: max(d, 0)}
 	f.tags, f.failed = t.buildTags(r)
-	f.events = buildSpanEvents(r, t.verbose)
+	f.events = buildSpanEvents(r, t.addsVerboseEvents)
 	if r.HeaderBytesReceived > largeHeaderBytes || r.UpstreamHeaderBytesReceived > largeHeaderBytes {
 		f.cloneStrings()
 	}
@@ -427,7 +427,7 @@ type finishedSpan struct {
 
 // size returns the total length in bytes of the span's name, trace state and
 // tags.
-func (f finishedSpan) size() int {
+func (f finishedSpan) sizeBytes() int {
 	n := len(f.name) + len(f.ctx.traceState)
 	for i := range f.tags {
 		n += len(f.tags[i].name) + len(f.tags[i].value)

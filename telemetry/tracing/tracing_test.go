@@ -41,7 +41,7 @@ func (h headerMap) Del(name Header)                { delete(h, name.String()) }
 
 const testRequestID = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // has the sampling value 1 of 10,000
 
-func dialTo(addr string) func(string) (Dialer, error) {
+func collectorDialerTo(addr string) func(string) (Dialer, error) {
 	return func(cluster string) (Dialer, error) {
 		if cluster == "" {
 			return nil, fmt.Errorf("no such cluster")
@@ -61,7 +61,7 @@ func testOptions(dial func(string) (Dialer, error)) Options {
 	}
 }
 
-func parseTracing(t *testing.T, src string) *hcmv3.HttpConnectionManager_Tracing {
+func parseTracingConfig(t *testing.T, src string) *hcmv3.HttpConnectionManager_Tracing {
 	t.Helper()
 	c := &hcmv3.HttpConnectionManager_Tracing{}
 	if err := protojson.Unmarshal([]byte(src), c); err != nil {
@@ -72,14 +72,14 @@ func parseTracing(t *testing.T, src string) *hcmv3.HttpConnectionManager_Tracing
 
 func newTracer(t *testing.T, p *Provider, src string) *Tracer {
 	t.Helper()
-	tr, unsupported, err := p.Tracer(parseTracing(t, src), DefaultRequestID)
+	tr, unsupported, err := p.Tracer(parseTracingConfig(t, src), DefaultRequestID)
 	if err != nil || len(unsupported) > 0 {
 		t.Fatalf("error %v, not honoured %q", err, unsupported)
 	}
 	return tr
 }
 
-const sampleAllJSON = `"client_sampling":{"value":100},"random_sampling":{"value":100},"overall_sampling":{"value":100}`
+const fullSamplingJSON = `"client_sampling":{"value":100},"random_sampling":{"value":100},"overall_sampling":{"value":100}`
 
 // istioCustomTagsJSON contains a custom tag of each kind, as istiod sends them.
 const istioCustomTagsJSON = `,"custom_tags":[
@@ -92,7 +92,7 @@ const istioCustomTagsJSON = `,"custom_tags":[
  {"tag":"code","value":"%RESPONSE_CODE%","value_type":"INT"}]`
 
 func zipkinTracingJSON(extra string) string {
-	return `{` + sampleAllJSON +
+	return `{` + fullSamplingJSON +
 		`,"provider":{"name":"envoy.tracers.zipkin","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
 	"collector_cluster":"outbound|9411||zipkin.istio-system.svc.cluster.local","collector_endpoint":"/api/v2/spans","collector_endpoint_version":"HTTP_JSON",
 	"trace_id_128bit":true,"shared_span_context":false` + extra + `}}` + istioCustomTagsJSON + `}`
@@ -136,7 +136,7 @@ func sampleRecord() *telemetry.Record {
 const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms " +
 	"10ms|body 14ms 2ms"
 
-var wantTags = map[string]string{
+var wantSpanTags = map[string]string{
 	"node_id": "waypoint~10.1.1.1~w.default~default.svc.cluster.local", "guid:x-request-id": testRequestID,
 	"http.url":    "http://reviews:8000/reviews/1",
 	"http.method": "GET", "downstream_cluster": "-", "user_agent": "curl/8", "http.protocol": "HTTP/1.1",
@@ -203,7 +203,7 @@ func closeProvider(t *testing.T, p *Provider) {
 // Host header.
 func TestZipkinExport(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	tr := newTracer(t, p, zipkinTracingJSON(`,"collector_hostname":"zipkin.istio-system"`))
 
 	in := headerMap{
@@ -240,7 +240,7 @@ func TestZipkinExport(t *testing.T) {
 		s.LocalEndpoint.ServiceName != "waypoint.default" || s.LocalEndpoint.IPv4.String() != "10.1.1.1" {
 		t.Errorf("span %+v %+v", s, s.LocalEndpoint)
 	}
-	compareTags(t, s.Tags, wantTags)
+	compareTags(t, s.Tags, wantSpanTags)
 	var events []string
 	for _, a := range s.Annotations {
 		name, took, _ := strings.Cut(a.Value, " ")
@@ -267,7 +267,7 @@ func TestZipkinExport(t *testing.T) {
 // the default Host header is a host name instead of the cluster's name.
 func TestZipkinCollectorService(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	tr := newTracer(t, p, zipkinTracingJSON(
 		`,"collector_service":{"http_uri":{"uri":"https://zipkin.example.com/custom?x=1","cluster":"c","timeout":"2s"},
 		"request_headers_to_add":[{"header":{"key":"X-Token","value":"%ENVIRONMENT(POD)%"}}]}`))
@@ -290,7 +290,7 @@ func TestZipkinCollectorService(t *testing.T) {
 }
 
 func otelTracingJSON(service string) string {
-	return `{` + sampleAllJSON +
+	return `{` + fullSamplingJSON +
 		`,"provider":{"name":"envoy.tracers.opentelemetry","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 	"service_name":"waypoint.default","resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],` + service + `}}` + istioCustomTagsJSON + `}`
 }
@@ -324,7 +324,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 			tags[a.Key] = fmt.Sprint(a.Value.GetIntValue()) // configured with value_type INT
 		}
 	}
-	compareTags(t, tags, wantTags)
+	compareTags(t, tags, wantSpanTags)
 	var events []string
 	for _, e := range s.Events {
 		at, took := time.Duration(e.TimeUnixNano-s.StartTimeUnixNano),
@@ -401,7 +401,7 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	t.Setenv("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "3")
 	addr, recv := serveOTLP(t)
 
-	p := NewProvider(testOptions(dialTo(addr)))
+	p := NewProvider(testOptions(collectorDialerTo(addr)))
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
@@ -434,7 +434,7 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	}))
 	defer srv.Close()
-	p := NewProvider(testOptions(dialTo(srv.Listener.Addr().String())))
+	p := NewProvider(testOptions(collectorDialerTo(srv.Listener.Addr().String())))
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
@@ -456,7 +456,7 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	o := testOptions(dialTo(l.Addr().String()))
+	o := testOptions(collectorDialerTo(l.Addr().String()))
 	o.Queue = 10
 	p := NewProvider(o)
 	tr := newTracer(t, p, zipkinTracingJSON(""))
@@ -484,7 +484,7 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 
 	z := startZipkin(t)
 	z.responseStatus = http.StatusServiceUnavailable
-	p = NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	p = NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	s := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
 	s.Finish(sampleRecord(), "op")
 	closeProvider(t, p)
@@ -497,9 +497,9 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 // makes a sampling decision but creates no span and adds no header.
 func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 	p := NewProvider(Options{})
-	tr := newTracer(t, p, `{`+sampleAllJSON+`}`)
+	tr := newTracer(t, p, `{`+fullSamplingJSON+`}`)
 	newID, reason := tr.Decide(headerMap{}, testRequestID)
-	if reason != Sampled || newID[reasonDigitIndex] != '9' {
+	if reason != Sampled || newID[traceReasonDigitIndex] != '9' {
 		t.Errorf("%s %v", newID, reason)
 	}
 	span := tr.Start(headerMap{}, reason)
@@ -518,7 +518,7 @@ func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 // TestUnsupportedConfigIsRejectedOrReported verifies that each unsupported
 // setting is named in an error or a report.
 func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
-	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	for _, c := range []struct{ config, want string }{
 		{
@@ -535,19 +535,19 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 			"collector_cluster is empty",
 		},
 	} {
-		if _, _, err := p.Tracer(parseTracing(t, c.config), DefaultRequestID); err == nil ||
+		if _, _, err := p.Tracer(parseTracingConfig(t, c.config), DefaultRequestID); err == nil ||
 			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("error %v, want %q in it", err, c.want)
 		}
 	}
 	// Upstream services rely on the request ID, so it is marked even if the
 	// provider is not supported.
-	datadog, _, _ := p.Tracer(parseTracing(t, `{"provider":{"name":"envoy.tracers.datadog"}}`), DefaultRequestID)
+	datadog, _, _ := p.Tracer(parseTracingConfig(t, `{"provider":{"name":"envoy.tracers.datadog"}}`), DefaultRequestID)
 	marked, reason := datadog.Decide(headerMap{}, testRequestID)
 	if s := datadog.Start(headerMap{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
 		t.Errorf("without a provider that is supported the request id is %s, sampled %t", marked, s.Sampled())
 	}
-	_, unsupported, err := p.Tracer(parseTracing(t,
+	_, unsupported, err := p.Tracer(parseTracingConfig(t,
 		`{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":{"name":"dynatrace"},"resource_detectors":[{"name":"custom"}]}}}`), DefaultRequestID)
 	if err != nil {
@@ -569,7 +569,7 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 // tracer is unreachable.
 func TestExportersAreShared(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	p := NewProvider(testOptions(collectorDialerTo(z.Listener.Addr().String())))
 	exporters := func() int {
 		p.mu.Lock()
 		defer p.mu.Unlock()

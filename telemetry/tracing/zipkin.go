@@ -17,7 +17,7 @@ type zipkinExporter struct {
 	localEndpointJSON []byte // empty if the endpoint has no fields
 }
 
-func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
+func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter, error) {
 	if s := config.GetCollectorService(); s == nil {
 		switch v := config.GetCollectorEndpointVersion(); v {
 		case tracev3.ZipkinConfig_HTTP_JSON, tracev3.ZipkinConfig_DEPRECATED_AND_UNAVAILABLE_DO_NOT_USE:
@@ -44,7 +44,7 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*exporter, err
 		}
 	}
 	z := &zipkinExporter{collector: c, localEndpointJSON: zipkinEndpoint{o.ServiceName, o.LocalAddress}.encodeJSON()}
-	return &exporter{send: z.send, close: c.Close, timeout: c.Timeout}, nil
+	return &spanExporter{send: z.send, close: c.Close, timeout: c.Timeout}, nil
 }
 
 func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {

@@ -36,7 +36,7 @@ func (l zipkinEndpoint) encodeJSON() (out []byte) {
 // estimateSize returns the buffer size to reserve for the JSON of f. It is an
 // upper bound unless many characters need escaping.
 func (z *zipkinExporter) estimateSize(f *finishedSpan) int {
-	return 300 + len(z.localEndpointJSON) + f.size() + 6*len(f.tags) + 80*len(f.events)
+	return 300 + len(z.localEndpointJSON) + f.sizeBytes() + 6*len(f.tags) + 80*len(f.events)
 }
 
 func (z *zipkinExporter) appendSpan(out []byte, f *finishedSpan) []byte {

@@ -18,7 +18,7 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 	start := time.Date(2026, 11, 28, 12, 0, 0, 123456789, time.UTC)
 	four, six := zipkinEndpoint{"Waypoint.Default", netip.MustParseAddr("10.0.0.1")},
 		zipkinEndpoint{"w", netip.MustParseAddr("2001:db8::1")}
-	root := spanContext{traceHigh: 0xabc, traceLow: 0xdef, id: 0x12}
+	root := spanContext{traceIDHigh: 0xabc, traceIDLow: 0xdef, id: 0x12}
 	for name, c := range map[string]struct {
 		local zipkinEndpoint
 		span  finishedSpan
@@ -30,13 +30,13 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 		},
 		"IPv6": {
 			six, finishedSpan{
-				ctx: spanContext{traceHigh: 1, traceLow: 2, id: 3, sharedWithCaller: true}, start: start,
+				ctx: spanContext{traceIDHigh: 1, traceIDLow: 2, id: 3, sharedWithCaller: true}, start: start,
 				duration: 1500 * time.Nanosecond,
 			},
 		},
 		"short id": {
 			four, finishedSpan{
-				ctx: spanContext{traceLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start, duration: time.Hour,
+				ctx: spanContext{traceIDLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start, duration: time.Hour,
 			},
 		},
 		"own texts": {four, finishedSpan{ctx: pooledRootContext(), start: start, duration: time.Hour}},
@@ -77,7 +77,7 @@ func pooledRootContext() spanContext {
 func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	s := &model.SpanModel{
 		SpanContext: model.SpanContext{
-			TraceID: model.TraceID{High: f.ctx.traceHigh, Low: f.ctx.traceLow}, ID: model.ID(f.ctx.id),
+			TraceID: model.TraceID{High: f.ctx.traceIDHigh, Low: f.ctx.traceIDLow}, ID: model.ID(f.ctx.id),
 		},
 		Name: f.name, Kind: model.Server, Shared: f.ctx.sharedWithCaller, Timestamp: f.start,
 		Duration: max(f.duration, time.Microsecond), Tags: map[string]string{},

@@ -15,7 +15,7 @@ import (
 // may display any site. Such a site can send requests under its own host name,
 // resolved to this address (DNS rebinding), which the Host check detects. It
 // can also send cross-origin requests, which the Origin check detects.
-func localOnly(next http.Handler) http.Handler {
+func requireLocalClient(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !isFromLoopback(r):
@@ -59,7 +59,7 @@ func isSameOrigin(r *http.Request) bool {
 }
 
 // postOnly wraps next to respond with 405 to all methods except POST.
-func postOnly(next http.Handler) http.Handler {
+func requirePOST(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
 			w.Header().Set("Allow", http.MethodPost)

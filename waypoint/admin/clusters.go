@@ -29,7 +29,7 @@ func (s *Server) serveClusters(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", contentTypeText)
 	b := bufio.NewWriter(w)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		writeCluster(b, all[name])
+		writeClusterText(b, all[name])
 	}
 	_ = b.Flush() // fails only if the client disconnected
 }
@@ -41,7 +41,7 @@ func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 		{Name: "cx_active", Value: clampToUint64(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "cx_connect_fail", Value: h.Stats.ConnectFail.Load()},
 		{Name: "cx_total", Value: h.Stats.ConnectTotal.Load()},
-		{Name: "rq_active", Value: clampToUint64(h.Active()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "rq_active", Value: clampToUint64(h.InFlight()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "rq_error", Value: h.Stats.RequestsError.Load()},
 		{Name: "rq_success", Value: h.Stats.RequestsSuccess.Load()},
 		{Name: "rq_timeout", Value: h.Stats.RequestsTimeout.Load()},
@@ -51,7 +51,7 @@ func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 
 func clampToUint64(n int64) uint64 { return uint64(max(n, 0)) }
 
-func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
+func writeClusterText(w *bufio.Writer, c *cluster.Cluster) {
 	cfg := c.Config()
 	line := func(name string, value any) { _, _ = fmt.Fprintf(w, "%s::%s::%v\n", c.Name, name, value) }
 	line("observability_name", c.Name)

@@ -25,12 +25,12 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var configs []proto.Message
-	var fail *dumpError
-	switch sections := s.dumpSections(names.MatchString, q.Has("include_eds")); {
+	var fail *configDumpError
+	switch sections := s.configDumpSections(names.MatchString, q.Has("include_eds")); {
 	case q.Get("resource") != "":
-		configs, fail = selectElements(sections, q.Get("resource"), q.Get("mask"))
+		configs, fail = selectRepeatedElements(sections, q.Get("resource"), q.Get("mask"))
 	case q.Get("mask") != "":
-		configs, fail = applyMask(sections, q.Get("mask"))
+		configs, fail = applyFieldMask(sections, q.Get("mask"))
 	default:
 		for _, sec := range sections {
 			configs = append(configs, sec.build())
@@ -42,32 +42,32 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", contentTypeJSON)
 	b := bufio.NewWriter(w)
-	if err := writeDump(b, configs); err != nil {
+	if err := writeConfigDump(b, configs); err != nil {
 		s.log.Error("config_dump is incomplete", "error", err)
 	}
 	_ = b.Flush() // fails only if the client disconnected
 }
 
 // A dumpError is an error response of /config_dump.
-type dumpError struct {
+type configDumpError struct {
 	status  int
 	message string
 }
 
 // applyMask returns the sections that have every path of the field mask text,
 // trimmed to those paths.
-func applyMask(sections []dumpSection, text string) ([]proto.Message, *dumpError) {
-	m := parseMask(text)
+func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message, *configDumpError) {
+	m := parseFieldMask(text)
 	var kept []proto.Message
 	for _, sec := range sections {
 		if m.isValidFor(sec.descriptor) {
 			c := sec.build()
-			m.trim(c.ProtoReflect())
+			m.trimMessage(c.ProtoReflect())
 			kept = append(kept, c)
 		}
 	}
 	if len(kept) == 0 {
-		return nil, &dumpError{
+		return nil, &configDumpError{
 			http.StatusBadRequest, "FieldMask " + text + " could not be successfully applied to any configs.",
 		}
 	}
@@ -77,15 +77,17 @@ func applyMask(sections []dumpSection, text string) ([]proto.Message, *dumpError
 // selectElements returns the elements of the named repeated field from the
 // first section that has it. If mask is not empty, each element is trimmed to
 // it.
-func selectElements(sections []dumpSection, field, mask string) ([]proto.Message, *dumpError) {
-	has := func(sec dumpSection) bool { return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil }
+func selectRepeatedElements(sections []configDumpSection, field, mask string) ([]proto.Message, *configDumpError) {
+	has := func(sec configDumpSection) bool {
+		return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil
+	}
 	i := slices.IndexFunc(sections, has)
 	if i < 0 {
-		return nil, &dumpError{http.StatusNotFound, field + " not found in config dump"}
+		return nil, &configDumpError{http.StatusNotFound, field + " not found in config dump"}
 	}
 	fd := sections[i].descriptor.Fields().ByName(protoreflect.Name(field))
 	if !fd.IsList() || fd.Message() == nil {
-		return nil, &dumpError{
+		return nil, &configDumpError{
 			http.StatusBadRequest, field + " is not a repeated field. Use ?mask=" + field + " to get only this field",
 		}
 	}
@@ -93,8 +95,8 @@ func selectElements(sections []dumpSection, field, mask string) ([]proto.Message
 	out := make([]proto.Message, list.Len())
 	for i := range out {
 		e := list.Get(i).Message()
-		if mask != "" && !parseMask(mask).trimResource(e) {
-			return nil, &dumpError{http.StatusBadRequest, "FieldMask " + mask + " could not be successfully used."}
+		if mask != "" && !parseFieldMask(mask).trimResource(e) {
+			return nil, &configDumpError{http.StatusBadRequest, "FieldMask " + mask + " could not be successfully used."}
 		}
 		out[i] = e.Interface()
 	}

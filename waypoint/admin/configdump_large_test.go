@@ -54,7 +54,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 			}}}
 	}
 	var got, want bytes.Buffer
-	if err := writeDump(&got, []proto.Message{section(redact(a))}); err != nil {
+	if err := writeConfigDump(&got, []proto.Message{section(redactResource(a))}); err != nil {
 		t.Fatal(err)
 	}
 	whole, err := marshalProtoJSON(&adminv3.ConfigDump{Configs: []*anypb.Any{packAny(t, section(packAny(t, l)))}})
@@ -104,8 +104,8 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				d := &dumpWriter{w: new(discardWriter)}
-				if d.writeMessage(redact(a).ProtoReflect(), ""); d.err != nil {
+				d := &configDumpWriter{w: new(discardWriter)}
+				if d.writeMessage(redactResource(a).ProtoReflect(), ""); d.err != nil {
 					b.Fatal(d.err)
 				}
 			}
@@ -132,7 +132,7 @@ func TestDumpHandlesLargeExtension(t *testing.T) {
 	section := &adminv3.ListenersConfigDump{
 		StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: packAny(t, l)}},
 	}
-	if err := writeDump(&got, []proto.Message{section}); err != nil {
+	if err := writeConfigDump(&got, []proto.Message{section}); err != nil {
 		t.Fatal(err)
 	}
 	if !json.Valid(got.Bytes()) || !strings.Contains(got.String(), `"stat_prefix": "`+name+`"`) {

@@ -16,7 +16,7 @@ import (
 // inline in listeners are listed under static_route_configs, as in Envoy;
 // nearly all of a waypoint's routes are inline. There is one entry per HTTP
 // connection manager, so names can repeat.
-func (s *Server) routeSection(names nameFilter) proto.Message {
+func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
 	for _, e := range s.sources.XDS().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
@@ -25,13 +25,13 @@ func (s *Server) routeSection(names nameFilter) proto.Message {
 		}
 		for _, r := range inlineRoutes(l, names) {
 			d.StaticRouteConfigs = append(d.StaticRouteConfigs, &adminv3.RoutesConfigDump_StaticRouteConfig{
-				RouteConfig: redact(r), LastUpdated: timestampOrNil(e.LastUpdated),
+				RouteConfig: redactResource(r), LastUpdated: timestampOrNil(e.LastUpdated),
 			})
 		}
 	}
-	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeRoute), names) {
+	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeRoute), names) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
-			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		r.VersionInfo, r.RouteConfig = acceptedVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
@@ -41,7 +41,7 @@ func (s *Server) routeSection(names nameFilter) proto.Message {
 
 // inlineRoutes returns the inline route configurations of the listener l that
 // match names, in filter chain order.
-func inlineRoutes(l *listenerv3.Listener, names nameFilter) []*anypb.Any {
+func inlineRoutes(l *listenerv3.Listener, names resourceNameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {

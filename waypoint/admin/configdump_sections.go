@@ -18,11 +18,11 @@ import (
 
 // A nameFilter reports whether the resource with the given name should be
 // included in the config dump (name_regex).
-type nameFilter func(name string) bool
+type resourceNameFilter func(name string) bool
 
 // A dumpSection is one section of the config dump. It is built on demand,
 // because the section for 10,000 clusters takes half a second.
-type dumpSection struct {
+type configDumpSection struct {
 	descriptor protoreflect.MessageDescriptor
 	build      func() proto.Message
 }
@@ -30,31 +30,31 @@ type dumpSection struct {
 // dumpSections returns the sections of the config dump in Envoy's order. It
 // includes empty sections, because istioctl fails if one is missing. The
 // endpoints section is included only if includeEDS is true.
-func (s *Server) dumpSections(names nameFilter, includeEDS bool) []dumpSection {
-	of := func(kind proto.Message, build func(nameFilter) proto.Message) dumpSection {
-		return dumpSection{kind.ProtoReflect().Descriptor(), func() proto.Message { return build(names) }}
+func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) []configDumpSection {
+	of := func(kind proto.Message, build func(resourceNameFilter) proto.Message) configDumpSection {
+		return configDumpSection{kind.ProtoReflect().Descriptor(), func() proto.Message { return build(names) }}
 	}
-	all := []dumpSection{
-		of(&adminv3.BootstrapConfigDump{}, s.bootstrapSection),
-		of(&adminv3.ClustersConfigDump{}, s.clusterSection),
-		of(&adminv3.EcdsConfigDump{}, s.extensionSection),
+	all := []configDumpSection{
+		of(&adminv3.BootstrapConfigDump{}, s.buildBootstrapDump),
+		of(&adminv3.ClustersConfigDump{}, s.buildClustersDump),
+		of(&adminv3.EcdsConfigDump{}, s.buildECDSDump),
 	}
 	if includeEDS {
-		all = append(all, of(&adminv3.EndpointsConfigDump{}, s.endpointSection))
+		all = append(all, of(&adminv3.EndpointsConfigDump{}, s.buildEndpointsDump))
 	}
 	return append(all,
-		of(&adminv3.ListenersConfigDump{}, s.listenerSection),
-		of(&adminv3.ScopedRoutesConfigDump{}, func(nameFilter) proto.Message {
+		of(&adminv3.ListenersConfigDump{}, s.buildListenersDump),
+		of(&adminv3.ScopedRoutesConfigDump{}, func(resourceNameFilter) proto.Message {
 			return &adminv3.ScopedRoutesConfigDump{}
 		}),
-		of(&adminv3.RoutesConfigDump{}, s.routeSection),
-		of(&adminv3.SecretsConfigDump{}, s.secretSection),
+		of(&adminv3.RoutesConfigDump{}, s.buildRoutesDump),
+		of(&adminv3.SecretsConfigDump{}, s.buildSecretsDump),
 	)
 }
 
 // bootstrapSection builds an Envoy bootstrap configuration that describes the
 // proxy, which receives all resources through delta ADS.
-func (s *Server) bootstrapSection(nameFilter) proto.Message {
+func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 	ads := &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
 		ResourceApiVersion:    corev3.ApiVersion_V3,
@@ -74,15 +74,15 @@ func (s *Server) bootstrapSection(nameFilter) proto.Message {
 	// Clone it, because redaction and masks must not modify the proxy's node.
 	b = proto.CloneOf(b)
 	redactMessage(b.ProtoReflect(), false)
-	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.sources.Started())}
+	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.sources.StartTime())}
 }
 
-func (s *Server) clusterSection(names nameFilter) proto.Message {
+func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
 	snap := s.sources.XDS().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
-	for _, e := range filterEntries(snap, names) {
+	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
-			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.Cluster = acceptedVersion(e)
 		// istioctl assumes that every active cluster has a resource.
@@ -102,11 +102,11 @@ func (s *Server) isClusterWarming(name string) bool {
 	return c == nil || !c.Config().Warm
 }
 
-func (s *Server) extensionSection(names nameFilter) proto.Message {
+func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
-	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
+	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
-			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		f.VersionInfo, f.EcdsFilter = acceptedVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
@@ -116,16 +116,16 @@ func (s *Server) extensionSection(names nameFilter) proto.Message {
 
 // endpointSection builds the endpoints section of the config dump from the EDS
 // resources and the clusters' inline assignments.
-func (s *Server) endpointSection(names nameFilter) proto.Message {
+func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
-	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
+	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: updateFailureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.EndpointConfig = acceptedVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
 	}
-	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeCluster), names) {
+	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeCluster), names) {
 		c := &clusterv3.Cluster{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), c) != nil || c.GetLoadAssignment() == nil {
 			continue
@@ -135,20 +135,20 @@ func (s *Server) endpointSection(names nameFilter) proto.Message {
 			continue // cannot fail for a decoded message
 		}
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			EndpointConfig: redact(a), LastUpdated: timestampOrNil(e.LastUpdated),
+			EndpointConfig: redactResource(a), LastUpdated: timestampOrNil(e.LastUpdated),
 		})
 	}
 	return d
 }
 
-func (s *Server) listenerSection(names nameFilter) proto.Message {
+func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 	snap := s.sources.XDS().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
-	for _, e := range filterEntries(snap, names) {
-		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: errorState(e.Failure)}
+	for _, e := range filterXDSEntries(snap, names) {
+		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: updateFailureState(e.Failure)}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
-				VersionInfo: e.Accepted.Version, Listener: redact(e.Accepted.Any()),
+				VersionInfo: e.Accepted.Version, Listener: redactResource(e.Accepted.Any()),
 				LastUpdated: timestampOrNil(e.LastUpdated),
 			}
 		}
@@ -157,7 +157,7 @@ func (s *Server) listenerSection(names nameFilter) proto.Message {
 	return d
 }
 
-func (s *Server) secretSection(names nameFilter) proto.Message {
+func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
 	for _, sec := range s.sources.Secrets().Secrets() {
 		if !names(sec.Name) {
@@ -168,7 +168,7 @@ func (s *Server) secretSection(names nameFilter) proto.Message {
 			continue // encoding a secret cannot fail
 		}
 		out := &adminv3.SecretsConfigDump_DynamicSecret{
-			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated), Secret: redact(a),
+			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated), Secret: redactResource(a),
 		}
 		if sec.Warming {
 			if sec.Err != nil {
@@ -182,7 +182,7 @@ func (s *Server) secretSection(names nameFilter) proto.Message {
 	return d
 }
 
-func filterEntries(snap xdsclient.TypeSnapshot, names nameFilter) []xdsclient.Entry {
+func filterXDSEntries(snap xdsclient.TypeSnapshot, names resourceNameFilter) []xdsclient.Entry {
 	return slices.DeleteFunc(snap.Entries, func(e xdsclient.Entry) bool { return !names(e.Name) })
 }
 
@@ -192,18 +192,18 @@ func acceptedVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	if e.Accepted == nil {
 		return "", nil
 	}
-	return e.Accepted.Version, redact(e.Accepted.Any())
+	return e.Accepted.Version, redactResource(e.Accepted.Any())
 }
 
 // errorState describes the rejected update f for the config dump. It returns
 // nil if f is nil.
-func errorState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
+func updateFailureState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil
 	}
 	out := &adminv3.UpdateFailureState{Details: f.Details, LastUpdateAttempt: timestampOrNil(f.Time)}
 	if f.Resource != nil {
-		out.VersionInfo, out.FailedConfiguration = f.Resource.Version, redact(f.Resource.Any())
+		out.VersionInfo, out.FailedConfiguration = f.Resource.Version, redactResource(f.Resource.Any())
 	}
 	return out
 }

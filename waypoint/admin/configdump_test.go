@@ -34,7 +34,7 @@ func (r istioctlResolver) FindMessageByURL(url string) (protoreflect.MessageType
 	return (&emptypb.Empty{}).ProtoReflect().Type(), nil
 }
 
-func parseDump(t *testing.T, body string) map[string]*anypb.Any {
+func parseConfigDump(t *testing.T, body string) map[string]*anypb.Any {
 	t.Helper()
 	var d adminv3.ConfigDump
 	o := protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: istioctlResolver{protoregistry.GlobalTypes}}
@@ -48,7 +48,7 @@ func parseDump(t *testing.T, body string) map[string]*anypb.Any {
 	return out
 }
 
-func decodeSection[T proto.Message](t *testing.T, sections map[string]*anypb.Any, into T) T {
+func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb.Any, into T) T {
 	t.Helper()
 	name := string(into.ProtoReflect().Descriptor().Name())
 	if sections[name] == nil {
@@ -61,9 +61,9 @@ func decodeSection[T proto.Message](t *testing.T, sections map[string]*anypb.Any
 }
 
 func TestDumpEchoesResources(t *testing.T) {
-	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: badListener}, clusterWithoutEndpoints())
+	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName}, clusterWithoutEndpoints())
 	body := w.get("/config_dump?include_eds")
-	sections := parseDump(t, body)
+	sections := parseConfigDump(t, body)
 	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump",
 		"ListenersConfigDump",
 		"RoutesConfigDump", "ScopedRoutesConfigDump", "SecretsConfigDump"}
@@ -77,13 +77,13 @@ func TestDumpEchoesResources(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := w.sent[url][name]; !proto.Equal(m, want) {
+		if want := w.sentResources[url][name]; !proto.Equal(m, want) {
 			t.Errorf("%s is dumped as\n%v\nwant\n%v", name, m, want)
 		}
 	}
-	clusters := decodeSection(t, sections, &adminv3.ClustersConfigDump{})
+	clusters := decodeDumpSection(t, sections, &adminv3.ClustersConfigDump{})
 	if active, warming := clusters.GetDynamicActiveClusters(),
-		clusters.GetDynamicWarmingClusters(); len(active) != len(w.sent[xdsclient.TypeCluster])-1 ||
+		clusters.GetDynamicWarmingClusters(); len(active) != len(w.sentResources[xdsclient.TypeCluster])-1 ||
 		len(warming) != 1 {
 		t.Errorf("%d active clusters, warming are %v", len(active), warming)
 	} else {
@@ -100,15 +100,15 @@ func TestDumpEchoesResources(t *testing.T) {
 		}
 	}
 
-	endpoints := decodeSection(t, sections, &adminv3.EndpointsConfigDump{})
-	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(w.sent[xdsclient.TypeEndpoint]) {
+	endpoints := decodeDumpSection(t, sections, &adminv3.EndpointsConfigDump{})
+	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(w.sentResources[xdsclient.TypeEndpoint]) {
 		t.Errorf("%d endpoint configs", n)
 	}
 
 	names := 0
-	for _, l := range decodeSection(t, sections, &adminv3.ListenersConfigDump{}).GetDynamicListeners() {
+	for _, l := range decodeDumpSection(t, sections, &adminv3.ListenersConfigDump{}).GetDynamicListeners() {
 		switch l.GetName() {
-		case badListener:
+		case rejectedListenerName:
 			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") ||
 				l.GetErrorState().GetFailedConfiguration() == nil {
 				t.Errorf("the rejected listener is dumped as %v", l)
@@ -122,7 +122,7 @@ func TestDumpEchoesResources(t *testing.T) {
 			echoed(xdsclient.TypeListener, l.GetName(), l.GetActiveState().GetListener())
 		}
 	}
-	if names != len(w.sent[xdsclient.TypeListener])-2 {
+	if names != len(w.sentResources[xdsclient.TypeListener])-2 {
 		t.Errorf("%d listeners", names)
 	}
 	for _, want := range []string{
@@ -133,7 +133,7 @@ func TestDumpEchoesResources(t *testing.T) {
 		}
 	}
 
-	boot := decodeSection(t, sections, &adminv3.BootstrapConfigDump{})
+	boot := decodeDumpSection(t, sections, &adminv3.BootstrapConfigDump{})
 	if boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetAdmin().GetAddress().GetSocketAddress().GetAddress() != "127.0.0.1" {
 		t.Errorf("bootstrap %v", boot)
@@ -182,7 +182,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 // static routes. Otherwise istioctl prints "no routes found" for a waypoint.
 func TestInlineRoutesAreStatic(t *testing.T) {
 	w := newTestEnv(t)
-	routes := decodeSection(t, parseDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
+	routes := decodeDumpSection(t, parseConfigDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
 		&adminv3.RoutesConfigDump{})
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {
@@ -206,11 +206,11 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	if strings.Contains(body, "PRIVATE KEY") {
 		t.Fatal("the private key is in the dump")
 	}
-	sections := parseDump(t, body)
+	sections := parseConfigDump(t, body)
 	if len(sections) != 1 {
 		t.Errorf("the mask fits secrets alone: %v", sections)
 	}
-	secrets := decodeSection(t, sections, &adminv3.SecretsConfigDump{})
+	secrets := decodeDumpSection(t, sections, &adminv3.SecretsConfigDump{})
 	got := map[string]*tlsv3.Secret{}
 	for _, s := range secrets.GetDynamicActiveSecrets() {
 		var sec tlsv3.Secret
@@ -244,12 +244,12 @@ func TestDumpParameters(t *testing.T) {
 		"include_eds=true&mask=dynamic_endpoint_configs": "EndpointsConfigDump",
 		"mask=ecds_filters":                              "EcdsConfigDump",
 	} {
-		sections := parseDump(t, w.get("/config_dump?"+query))
+		sections := parseConfigDump(t, w.get("/config_dump?"+query))
 		if len(sections) != 1 || sections[want] == nil {
 			t.Errorf("%s: %v, want %s alone", query, slices.Collect(maps.Keys(sections)), want)
 		}
 	}
-	if boot := decodeSection(t, parseDump(t, w.get("/config_dump?mask=bootstrap.node.id")),
+	if boot := decodeDumpSection(t, parseConfigDump(t, w.get("/config_dump?mask=bootstrap.node.id")),
 		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
 		t.Errorf("trimmed bootstrap: %v", boot)

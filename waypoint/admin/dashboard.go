@@ -12,13 +12,13 @@ import (
 
 // Replicas provides the data of all pods of a waypoint to a [Dashboard]. Its
 // methods are called concurrently.
-type Replicas interface {
+type ReplicaSource interface {
 	// Name returns the waypoint's name.
 	Name() string
 	// Top returns the merged /top response.
 	Top(ctx context.Context) *TopSnapshot
 	// Get returns each pod's response to a GET request, by pod name.
-	Get(ctx context.Context, path string) (map[string][]byte, error)
+	GetFromAll(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
 	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
@@ -27,9 +27,9 @@ type Replicas interface {
 // ReplicaCoverage describes which of a waypoint's replicas a merged result
 // includes.
 type ReplicaCoverage struct {
-	Covered int              `json:"covered"`
-	Total   int              `json:"total"`
-	Missing []MissingReplica `json:"missing,omitempty"`
+	CoveredCount int              `json:"covered"`
+	TotalCount   int              `json:"total"`
+	Missing      []MissingReplica `json:"missing,omitempty"`
 	// Error is set if the list of pods, and so Total, may be out of date.
 	Error string `json:"error,omitempty"`
 }
@@ -42,7 +42,7 @@ type MissingReplica struct {
 
 // String returns a summary, followed by one line for each missing replica.
 func (c *ReplicaCoverage) String() string {
-	lines := []string{fmt.Sprintf("%d of %d replicas", c.Covered, c.Total)}
+	lines := []string{fmt.Sprintf("%d of %d replicas", c.CoveredCount, c.TotalCount)}
 	for _, m := range c.Missing {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
 	}
@@ -55,7 +55,7 @@ func (c *ReplicaCoverage) String() string {
 // Dashboard returns a handler that serves the admin UI with the merged data of
 // all replicas. It serves only the read-only endpoints that the UI uses. Like
 // the admin port, it rejects requests from other hosts and other sites.
-func Dashboard(replicas Replicas) http.Handler {
+func Dashboard(replicas ReplicaSource) http.Handler {
 	d := dashboard{replicas}
 	pages := []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.serveSupportReport},
@@ -82,7 +82,7 @@ func Dashboard(replicas Replicas) http.Handler {
 	for _, p := range pages {
 		mux.Handle("GET "+p.path, p.handler)
 	}
-	return localOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return requireLocalClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-cache, max-age=0")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -94,7 +94,7 @@ func Dashboard(replicas Replicas) http.Handler {
 	}))
 }
 
-type dashboard struct{ replicas Replicas }
+type dashboard struct{ replicas ReplicaSource }
 
 func (d dashboard) serveTop(w http.ResponseWriter, r *http.Request) {
 	writeJSONValue(w, d.replicas.Top(r.Context()))

@@ -12,8 +12,8 @@ import (
 
 // gatherJSON decodes every replica's JSON response for path, in the order of
 // the pod names. If that fails, it writes an error response and returns false.
-func gatherJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
-	bodies, err := d.replicas.Get(r.Context(), path)
+func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
+	bodies, err := d.replicas.GetFromAll(r.Context(), path)
 	values := make([]T, len(bodies))
 	for i, pod := range slices.Sorted(maps.Keys(bodies)) {
 		if decodeErr := json.Unmarshal(bodies[pod], &values[i]); decodeErr != nil {
@@ -27,12 +27,12 @@ func gatherJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path
 }
 
 // union appends the elements of more that list does not contain.
-func union[T any](list, more []T) []T {
+func appendMissing[T any](list, additions []T) []T {
 	seen := map[string]bool{}
 	for _, v := range list {
 		seen[fmt.Sprint(v)] = true
 	}
-	for _, v := range more {
+	for _, v := range additions {
 		if !seen[fmt.Sprint(v)] {
 			list = append(list, v)
 		}
@@ -42,16 +42,16 @@ func union[T any](list, more []T) []T {
 
 // serveSupportReport serves /census with the union of all replicas' reports.
 func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
-	all, ok := gatherJSON[supportReport](d, w, r, "/census?format=json")
+	all, ok := fetchReplicaJSON[supportReport](d, w, r, "/census?format=json")
 	if !ok {
 		return
 	}
 	merged := &all[0]
 	for _, c := range all[1:] {
-		merged.Fields, merged.Notes = union(merged.Fields, c.Fields), union(merged.Notes, c.Notes)
-		merged.LastGood, merged.FailedParts = union(merged.LastGood, c.LastGood),
-			union(merged.FailedParts, c.FailedParts)
-		merged.Settings = union(merged.Settings, c.Settings)
+		merged.Fields, merged.Notes = appendMissing(merged.Fields, c.Fields), appendMissing(merged.Notes, c.Notes)
+		merged.LastGood, merged.FailedParts = appendMissing(merged.LastGood, c.LastGood),
+			appendMissing(merged.FailedParts, c.FailedParts)
+		merged.Settings = appendMissing(merged.Settings, c.Settings)
 	}
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, merged)
@@ -65,7 +65,7 @@ func (d dashboard) serveCerts(w http.ResponseWriter, r *http.Request) {
 	type certificates struct {
 		Certificates []json.RawMessage `json:"certificates"`
 	}
-	all, ok := gatherJSON[certificates](d, w, r, "/certs")
+	all, ok := fetchReplicaJSON[certificates](d, w, r, "/certs")
 	if !ok {
 		return
 	}
@@ -77,7 +77,7 @@ func (d dashboard) serveCerts(w http.ResponseWriter, r *http.Request) {
 }
 
 func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
-	all, ok := gatherJSON[[]*serviceStatus](d, w, r, "/services?host="+url.QueryEscape(r.URL.Query().Get("host")))
+	all, ok := fetchReplicaJSON[[]*serviceStatus](d, w, r, "/services?host="+url.QueryEscape(r.URL.Query().Get("host")))
 	if !ok {
 		return
 	}
@@ -99,9 +99,9 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 // merge adds another replica's view of the service. All replicas share the same
 // endpoints, so the request counts are added and the worst health is kept.
 func (v *serviceStatus) merge(other *serviceStatus) {
-	v.Endpoints, v.Healthy = max(v.Endpoints, other.Endpoints), min(v.Healthy, other.Healthy)
-	v.ConfigErrors, v.Policies = union(v.ConfigErrors, other.ConfigErrors), union(v.Policies, other.Policies)
-	v.Routes = union(v.Routes, other.Routes)
+	v.EndpointCount, v.HealthyEndpointCount = max(v.EndpointCount, other.EndpointCount), min(v.HealthyEndpointCount, other.HealthyEndpointCount)
+	v.ConfigErrors, v.Policies = appendMissing(v.ConfigErrors, other.ConfigErrors), appendMissing(v.Policies, other.Policies)
+	v.Routes = appendMissing(v.Routes, other.Routes)
 	index := map[[2]string]int{}
 	for i, e := range v.EndpointDetails {
 		index[[2]string{e.Cluster, e.Address}] = i
@@ -113,7 +113,7 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 			continue
 		}
 		sum := &v.EndpointDetails[i]
-		sum.Active, sum.Requests, sum.Errors = sum.Active+e.Active, sum.Requests+e.Requests, sum.Errors+e.Errors
+		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests, sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
 		if e.Health != healthyFlag {
 			sum.Health = e.Health
 		}
@@ -127,7 +127,7 @@ func (d dashboard) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	if filter := r.URL.Query().Get("filter"); filter != "" {
 		path += "?filter=" + url.QueryEscape(filter)
 	}
-	bodies, err := d.replicas.Get(r.Context(), path)
+	bodies, err := d.replicas.GetFromAll(r.Context(), path)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return

@@ -10,22 +10,22 @@ import (
 )
 
 // twoReplicas responds to each path with the bodies of pods "a" and "b".
-type twoReplicas map[string][2]string
+type fakeReplicaPair map[string][2]string
 
-func (twoReplicas) Name() string                     { return "<waypoint>" }
-func (twoReplicas) Top(context.Context) *TopSnapshot { return &TopSnapshot{} }
+func (fakeReplicaPair) Name() string                     { return "<waypoint>" }
+func (fakeReplicaPair) Top(context.Context) *TopSnapshot { return &TopSnapshot{} }
 
-func (r twoReplicas) Get(_ context.Context, path string) (map[string][]byte, error) {
+func (r fakeReplicaPair) GetFromAll(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
-func (twoReplicas) Tap(_ context.Context, _ url.Values, emit func(*TapLine) error, _ func(*ReplicaCoverage)) error {
+func (fakeReplicaPair) Tap(_ context.Context, _ url.Values, emit func(*TapLine) error, _ func(*ReplicaCoverage)) error {
 	return emit(&TapLine{Pod: "a"})
 }
 
 func TestDashboard(t *testing.T) {
-	handler := Dashboard(twoReplicas{
+	handler := Dashboard(fakeReplicaPair{
 		"/services": {
 			`[{"host":"cart","endpoints":1,"healthy":1,"details":[{"address":"x","health":"healthy","requests":2}]}]`,
 			`[{"host":"cart","endpoints":1,"healthy":0,"details":[{"address":"x","health":"/failed","requests":3}]}]`,

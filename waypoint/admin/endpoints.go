@@ -13,15 +13,15 @@ const (
 
 // An adminEndpoint is one path of the admin port.
 type adminEndpoint struct {
-	path    string
-	help    string
-	mutates bool // requires POST
-	handler http.HandlerFunc
+	path         string
+	help         string
+	mutatesState bool // requires POST
+	handler      http.HandlerFunc
 }
 
 // endpoints returns the endpoints of the admin port, sorted by path. /help and
 // / are generated from this list.
-func (s *Server) endpoints() []adminEndpoint {
+func (s *Server) adminEndpoints() []adminEndpoint {
 	// Envoy's profilers write to a file, which is impossible on a read-only
 	// root file system.
 	noProfiler := staticHandler(http.StatusNotImplemented, contentTypeText,
@@ -40,7 +40,7 @@ func (s *Server) endpoints() []adminEndpoint {
 			"/config_dump", "configuration received from istiod (?resource, ?mask, ?name_regex, ?include_eds)", false,
 			s.serveConfigDump,
 		},
-		{"/contention", "time spent waiting for locks", false, s.serveContention},
+		{"/contention", "time spent waiting for locks", false, s.serveLockContention},
 		{"/cpuprofiler", "not supported; use /debug/pprof/profile", true, noProfiler},
 		{"/debug/pprof/", "Go runtime profiles", false, pprofHandler().ServeHTTP},
 		{"/drain_listeners", "drain the listeners (?graceful, ?skip_exit, ?inboundonly)", true, s.serveDrainListeners},
@@ -67,7 +67,7 @@ func (s *Server) endpoints() []adminEndpoint {
 		{"/runtime", "Envoy runtime values (always empty)", false, noRuntime},
 		{
 			"/series", "number of label sets in Istio's metrics, and their high-cardinality labels (?format=json)",
-			false, s.serveSeries,
+			false, s.serveMetricSeries,
 		},
 		{"/server_info", "version, state, options and node", false, s.serveServerInfo},
 		{
@@ -93,14 +93,14 @@ func (s *Server) adminHandler() http.Handler {
 	for _, name := range uiAssetNames {
 		byPath["/"+name] = assetHandler(name)
 	}
-	for _, p := range s.endpoints() {
+	for _, p := range s.adminEndpoints() {
 		h := http.Handler(p.handler)
-		if p.mutates {
-			h = postOnly(h)
+		if p.mutatesState {
+			h = requirePOST(h)
 		}
 		byPath[p.path] = h
 	}
-	return localOnly(rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return requireLocalClient(rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := normalizeSlashes(r.URL.Path)
 		h := byPath[path]
 		if h == nil && strings.HasPrefix(path+"/", pprofPrefix) {

@@ -20,12 +20,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+var updateGolden = flag.Bool("update", false, "rewrite the golden files")
 
 func checkGolden(t *testing.T, file, got string) {
 	t.Helper()
 	file = "testdata/" + file
-	if *update {
+	if *updateGolden {
 		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -117,7 +117,7 @@ func TestLoggingEndpoint(t *testing.T) {
 			t.Error(got)
 		}
 	}
-	if got := w.server.loggers.levelName("rbac"); got != "critical" {
+	if got := w.server.loggerLevels.levelName("rbac"); got != "critical" {
 		t.Errorf("a request that was refused changed rbac to %s", got)
 	}
 }
@@ -236,8 +236,8 @@ func TestServerStates(t *testing.T) {
 
 func TestMutatingEndpoints(t *testing.T) {
 	w := newTestEnv(t)
-	for _, p := range w.server.endpoints() {
-		if p.mutates {
+	for _, p := range w.server.adminEndpoints() {
+		if p.mutatesState {
 			w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, p.path)
 			cross := w.doWithHeader(http.MethodPost, w.server.AdminAddr(), p.path,
 				http.Header{"Sec-Fetch-Site": {"cross-site"}})
@@ -247,18 +247,18 @@ func TestMutatingEndpoints(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.drained:
+	case <-w.drainCalls:
 		t.Error("drained")
-	case <-w.quit:
+	case <-w.quitCalls:
 		t.Error("quit")
 	default:
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful")
-	if <-w.drained {
+	if <-w.drainCalls {
 		t.Error("skip_exit was not asked for")
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful&skip_exit")
-	if !<-w.drained {
+	if !<-w.drainCalls {
 		t.Error("skip_exit was asked for")
 	}
 	// The response must be complete even though the process exits during the
@@ -267,11 +267,11 @@ func TestMutatingEndpoints(t *testing.T) {
 		a.header.Get("Content-Length") != "3" {
 		t.Errorf("%+v", a)
 	}
-	<-w.quit
+	<-w.quitCalls
 	w.expectStatus(http.StatusNotImplemented, http.MethodPost, "/reset_counters")
-	w.reopenResult <- nil
+	w.reopenLogsResult <- nil
 	w.expectStatus(http.StatusOK, http.MethodPost, "/reopen_logs")
-	w.reopenResult <- errors.New("no such directory")
+	w.reopenLogsResult <- errors.New("no such directory")
 	w.expectStatus(http.StatusInternalServerError, http.MethodPost, "/reopen_logs")
 }
 

@@ -15,7 +15,7 @@ import (
 type fieldMask map[protoreflect.Name]fieldMask
 
 // parseMask parses comma-separated field paths, such as "a.b,c".
-func parseMask(text string) fieldMask {
+func parseFieldMask(text string) fieldMask {
 	all := &fieldmaskpb.FieldMask{}
 	for path := range strings.SplitSeq(text, ",") {
 		if path = strings.TrimSpace(path); path != "" {
@@ -52,14 +52,14 @@ func (m fieldMask) isValidFor(d protoreflect.MessageDescriptor) bool {
 }
 
 // trim clears the fields of msg that m does not select.
-func (m fieldMask) trim(msg protoreflect.Message) {
+func (m fieldMask) trimMessage(msg protoreflect.Message) {
 	msg.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		inner, named := m[fd.Name()]
 		switch {
 		case !named:
 			msg.Clear(fd)
 		case len(inner) > 0:
-			inner.trim(v.Message())
+			inner.trimMessage(v.Message())
 		}
 		return true
 	})
@@ -84,7 +84,7 @@ func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 			if err != nil || !inner.isValidFor(resource.ProtoReflect().Descriptor()) {
 				return false
 			}
-			inner.trim(resource.ProtoReflect())
+			inner.trimMessage(resource.ProtoReflect())
 			trimmed, err := proto.Marshal(resource)
 			if err != nil {
 				return false
@@ -97,7 +97,7 @@ func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 	if !outer.isValidFor(msg.Descriptor()) {
 		return false
 	}
-	outer.trim(msg)
+	outer.trimMessage(msg)
 	return true
 }
 

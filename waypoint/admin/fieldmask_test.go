@@ -20,7 +20,7 @@ func TestFieldMaskValidity(t *testing.T) {
 		"bootstrap.node.metadata.fields.x":   {false, false}, // path into a map
 		"bootstrap,dynamic_listeners":        {false, false},
 	} {
-		m := parseMask(text)
+		m := parseFieldMask(text)
 		got := [2]bool{
 			m.isValidFor(listeners.ProtoReflect().Descriptor()), m.isValidFor(boot.ProtoReflect().Descriptor()),
 		}

@@ -44,7 +44,7 @@ func FuzzQueries(f *testing.F) {
 		f.Fatal(err)
 	}
 	empty := &testEnv{
-		client: client, secrets: identity.NewStore(identity.StoreOptions{}),
+		xdsClient: client, secrets: identity.NewStore(identity.StoreOptions{}),
 		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
 	}
 	f.Cleanup(empty.clusters.Close)
@@ -63,7 +63,7 @@ func FuzzQueries(f *testing.F) {
 			t.Errorf("status %d: %s", w.Code, w.Body)
 		}
 
-		m := parseMask(u.Query().Get("mask"))
+		m := parseFieldMask(u.Query().Get("mask"))
 		c := &adminv3.ClustersConfigDump_DynamicCluster{VersionInfo: "v", Cluster: proto.Clone(resource).(*anypb.Any)}
 		if !m.trimResource(c.ProtoReflect()) {
 			return

@@ -26,7 +26,7 @@ func (s *Server) serveListeners(w http.ResponseWriter, r *http.Request) {
 		}
 		out.ListenerStatuses = append(out.ListenerStatuses, status)
 	}
-	for _, p := range []*portServer{&s.health, &s.prometheus} {
+	for _, p := range []*portServer{&s.healthPort, &s.prometheusPort} {
 		if p.listener != nil {
 			add(p.name, p.addr())
 		}

@@ -14,7 +14,7 @@ func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", contentTypeText)
 	changes, err := parseLevelChanges(r.URL.Query())
 	if err == nil {
-		err = s.loggers.applyChanges(changes)
+		err = s.loggerLevels.applyChanges(changes)
 	}
 	if err != nil {
 		w.WriteHeader(http.StatusBadRequest)
@@ -28,7 +28,7 @@ func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
 	if len(changes) > 0 {
 		s.log.Info("log levels changed", "by", r.URL.RawQuery)
 	}
-	_, _ = fmt.Fprint(w, s.loggers.String())
+	_, _ = fmt.Fprint(w, s.loggerLevels.String())
 }
 
 // parseLevelChanges parses the query of /logging, which may have at most one

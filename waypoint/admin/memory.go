@@ -11,12 +11,12 @@ import (
 // serveMemory serves /memory as an envoy.admin.v3.Memory message, filled with
 // the closest Go runtime equivalents.
 func (s *Server) serveMemory(w http.ResponseWriter, _ *http.Request) {
-	writeProtoJSON(w, readMemory())
+	writeProtoJSON(w, readMemoryUsage())
 }
 
 // readMemory returns the memory usage in bytes. It uses runtime/metrics, which
 // does not stop the world.
-func readMemory() *adminv3.Memory {
+func readMemoryUsage() *adminv3.Memory {
 	v := readRuntimeMetrics(
 		"/memory/classes/heap/objects:bytes",  // live and not yet collected objects
 		"/memory/classes/heap/unused:bytes",   // reserved for objects but unused
@@ -43,7 +43,7 @@ func readRuntimeMetrics(names ...string) []metrics.Sample {
 
 // serveContention serves /contention. It reports the time spent waiting for
 // locks, whereas Envoy reports CPU cycles.
-func (s *Server) serveContention(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveLockContention(w http.ResponseWriter, _ *http.Request) {
 	v := readRuntimeMetrics("/sync/mutex/wait/total:seconds")
 	writeResponse(w, http.StatusOK, contentTypeText,
 		fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n",

@@ -97,13 +97,13 @@ func TestStatusPort(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d", path, a.status, a.body, want)
 		}
 	}
-	if a := w.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-w.drained {
+	if a := w.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-w.drainCalls {
 		t.Errorf("%+v", a)
 	}
 	if a := w.do(http.MethodPost, status, "/quitquitquit"); a.status != http.StatusOK {
 		t.Errorf("%+v", a)
 	}
-	<-w.quit
+	<-w.quitCalls
 }
 
 func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
@@ -158,9 +158,9 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.drained:
+	case <-w.drainCalls:
 		t.Error("drained")
-	case <-w.quit:
+	case <-w.quitCalls:
 		t.Error("quit")
 	default:
 	}
@@ -180,7 +180,7 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	w := newTestEnv(t)
 	const own, foreign = http.StatusOK, http.StatusForbidden
-	quit := func() { <-w.quit }
+	quit := func() { <-w.quitCalls }
 	for _, c := range []struct {
 		host, origin string // PORT is replaced by the actual port
 		want         int
@@ -215,7 +215,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			{w.server.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
 			{w.server.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
 			{w.server.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.server.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drained }},
+			{w.server.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drainCalls }},
 			{w.server.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
 			{w.server.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
 			{w.server.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
@@ -242,9 +242,9 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.quit:
+	case <-w.quitCalls:
 		t.Error("a refused request was obeyed")
-	case <-w.drained:
+	case <-w.drainCalls:
 		t.Error("a refused request was obeyed")
 	default:
 	}

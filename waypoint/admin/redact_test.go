@@ -63,7 +63,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 	} {
 		original := mustAny(t, clusterWithSocket(socket))
 		before := proto.Clone(original)
-		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(original)})
+		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(original)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 // the same Any.
 func TestRedactKeepsBytes(t *testing.T) {
 	a := mustAny(t, clusterWithSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
-	if redact(a) != a {
+	if redactResource(a) != a {
 		t.Error("a resource without secrets was encoded anew")
 	}
 }
@@ -97,7 +97,7 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 	broken := mustAny(t, clusterWithSocket(&anypb.Any{
 		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},
 	}))
-	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(broken)})
+	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(broken)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,12 +106,12 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 		t.Error(got)
 	}
 	nameless := mustAny(t, clusterWithSocket(&anypb.Any{Value: []byte("x")}))
-	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(nameless)})
+	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(nameless)})
 	if err != nil || !strings.Contains(string(js), typeURLPrefix+"envoy.config.cluster.v3.Cluster") {
 		t.Errorf("%s, %v", js, err)
 	}
 	garbage := &anypb.Any{TypeUrl: typeURLPrefix + "envoy.config.cluster.v3.Cluster", Value: []byte{0xff}}
-	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(garbage)})
+	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(garbage)})
 	if err != nil || !strings.Contains(string(js), "undecoded_bytes") {
 		t.Errorf("%s, %v", js, err)
 	}

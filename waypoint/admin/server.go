@@ -29,22 +29,22 @@ type Options struct {
 
 // A Server serves the admin, status, health and Prometheus ports.
 type Server struct {
-	sources Sources
-	log     *slog.Logger
-	loggers *loggerLevels
+	sources      Sources
+	log          *slog.Logger
+	loggerLevels *loggerLevels
 	// optionalStats selects the statistics that are exported only on request.
 	optionalStats statsMatcher
 	// unhealthy is set by POST /healthcheck/fail.
-	unhealthy atomic.Bool
+	healthcheckFailed atomic.Bool
 	// lastProbeLog is the last message logged about a readiness probe.
 	// startupDuration is the time that the proxy took to become ready, or nil
 	// until then.
-	lastProbeLog    atomic.Value
-	startupDuration atomic.Pointer[time.Duration]
+	lastProbeMessage atomic.Value
+	startupDuration  atomic.Pointer[time.Duration]
 	// firstProbe runs at the kubelet's first successful probe.
-	firstProbe sync.Once
+	firstProbeOnce sync.Once
 
-	admin, status, health, prometheus portServer
+	adminPort, statusPort, healthPort, prometheusPort portServer
 }
 
 // A portServer is the HTTP server of one of the four management ports.
@@ -55,20 +55,20 @@ type portServer struct {
 }
 
 func (s *Server) ports() []*portServer {
-	return []*portServer{&s.admin, &s.status, &s.health, &s.prometheus}
+	return []*portServer{&s.adminPort, &s.statusPort, &s.healthPort, &s.prometheusPort}
 }
 
 // New returns a Server and registers its metrics in the proxy's registry. It
 // does not bind any port.
 func New(src Sources, o Options) *Server {
 	s := &Server{
-		sources: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggerLevels(src.LogLevel),
+		sources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
 		optionalStats: newStatsMatcher(src.StatsInclusion),
 	}
-	s.admin = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
-	s.status = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
-	s.health = portServer{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
-	s.prometheus = portServer{
+	s.adminPort = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
+	s.statusPort = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
+	s.healthPort = portServer{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
+	s.prometheusPort = portServer{
 		name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log),
 	}
 	s.registerStats()
@@ -89,7 +89,7 @@ func (s *Server) Listen() (err error) {
 			s.Close()
 			return fmt.Errorf("admin: %s port: %w", p.name, err)
 		}
-		if p == &s.admin && !p.addr().(*net.TCPAddr).IP.IsLoopback() {
+		if p == &s.adminPort && !p.addr().(*net.TCPAddr).IP.IsLoopback() {
 			s.Close()
 			return fmt.Errorf(
 				"admin: address %s must be a loopback address, because the admin port has no authentication", p.address)
@@ -151,19 +151,19 @@ func (s *Server) Close() {
 
 // AdminAddr returns the bound address of the admin port, or nil if it is not
 // bound.
-func (s *Server) AdminAddr() net.Addr { return s.admin.addr() }
+func (s *Server) AdminAddr() net.Addr { return s.adminPort.addr() }
 
 // StatusAddr returns the bound address of the status port, or nil if it is not
 // bound.
-func (s *Server) StatusAddr() net.Addr { return s.status.addr() }
+func (s *Server) StatusAddr() net.Addr { return s.statusPort.addr() }
 
 // HealthAddr returns the bound address of the health port, or nil if it is not
 // bound.
-func (s *Server) HealthAddr() net.Addr { return s.health.addr() }
+func (s *Server) HealthAddr() net.Addr { return s.healthPort.addr() }
 
 // PrometheusAddr returns the bound address of the Prometheus port, or nil if it
 // is not bound.
-func (s *Server) PrometheusAddr() net.Addr { return s.prometheus.addr() }
+func (s *Server) PrometheusAddr() net.Addr { return s.prometheusPort.addr() }
 
 func (p *portServer) addr() net.Addr {
 	if p.listener == nil {

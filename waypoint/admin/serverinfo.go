@@ -15,13 +15,13 @@ import (
 // serveServerInfo serves /server_info as an envoy.admin.v3.ServerInfo message.
 // Scripts read its state and version.
 func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
-	uptime := durationpb.New(time.Since(s.sources.Started()).Truncate(time.Second))
+	uptime := durationpb.New(time.Since(s.sources.StartTime()).Truncate(time.Second))
 	writeProtoJSON(w, &adminv3.ServerInfo{
-		Version: s.versionString(), State: s.state(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
+		Version: s.versionString(), State: s.envoyServerState(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
 		HotRestartVersion: hotRestartVersion, Node: s.sources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
 			Concurrency: uint32(runtime.GOMAXPROCS(0)), // a small positive number
-			LogLevel:    s.loggers.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(),
+			LogLevel:    s.loggerLevels.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(),
 			ServiceNode: s.sources.Node().GetId(),
 			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true,
 			DrainStrategy: adminv3.CommandLineOptions_Immediate,

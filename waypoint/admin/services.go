@@ -19,8 +19,8 @@ type serviceStatus struct {
 	// Endpoints is the number of the Service's endpoints, and Healthy is the
 	// number that receive requests. An endpoint is counted once for each port
 	// that it serves.
-	Endpoints int `json:"endpoints"`
-	Healthy   int `json:"healthy"`
+	EndpointCount        int `json:"endpoints"`
+	HealthyEndpointCount int `json:"healthy"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.
 	ConfigErrors []string `json:"refused,omitempty"`
 	// The remaining fields are set only when a single Service is requested.
@@ -32,13 +32,13 @@ type serviceStatus struct {
 }
 
 type serviceEndpoint struct {
-	Cluster  string `json:"cluster"`
-	Address  string `json:"address"`
-	Workload string `json:"workload,omitempty"` // NAME.NAMESPACE
-	Health   string `json:"health"`             // as in /clusters
-	Active   uint64 `json:"active"`
-	Requests uint64 `json:"requests"`
-	Errors   uint64 `json:"errors"`
+	Cluster        string `json:"cluster"`
+	Address        string `json:"address"`
+	Workload       string `json:"workload,omitempty"` // NAME.NAMESPACE
+	Health         string `json:"health"`             // as in /clusters
+	ActiveRequests uint64 `json:"active"`
+	TotalRequests  uint64 `json:"requests"`
+	FailedRequests uint64 `json:"errors"`
 }
 
 // serveServices serves /services. It lists all Services sorted by host, or with
@@ -87,16 +87,16 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
-		v.Endpoints++
+		v.EndpointCount++
 		if health == healthyFlag {
-			v.Healthy++
+			v.HealthyEndpointCount++
 		}
 		if details {
 			e := h.Endpoint()
 			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
 				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Health: health,
-				Active: clampToUint64(h.Active()), Requests: h.Stats.RequestsTotal.Load(),
-				Errors: h.Stats.RequestsError.Load(),
+				ActiveRequests: clampToUint64(h.InFlight()), TotalRequests: h.Stats.RequestsTotal.Load(),
+				FailedRequests: h.Stats.RequestsError.Load(),
 			})
 		}
 	}

@@ -48,14 +48,14 @@ func (s *Server) registerStats() {
 		return boolToUint64(s.startupDuration.Load() != nil)
 	})
 
-	gauge("server.state", func() uint64 { return uint64(s.state()) }) // a non-negative enum
-	gauge("server.live", func() uint64 { return boolToUint64(s.state() == adminv3.ServerInfo_LIVE) })
-	gauge("server.uptime", func() uint64 { return clampToUint64(int64(time.Since(s.sources.Started()) / time.Second)) })
-	gauge("server.version", func() uint64 { return versionNumber(s.sources.Revision) })
-	gauge("server.memory_allocated", func() uint64 { return readMemory().GetAllocated() })
-	gauge("server.memory_heap_size", func() uint64 { return readMemory().GetHeapSize() })
-	gauge("server.memory_physical_size", func() uint64 { return readMemory().GetTotalPhysicalBytes() })
-	gauge("server.days_until_first_cert_expiring", s.daysToExpiry)
+	gauge("server.state", func() uint64 { return uint64(s.envoyServerState()) }) // a non-negative enum
+	gauge("server.live", func() uint64 { return boolToUint64(s.envoyServerState() == adminv3.ServerInfo_LIVE) })
+	gauge("server.uptime", func() uint64 { return clampToUint64(int64(time.Since(s.sources.StartTime()) / time.Second)) })
+	gauge("server.version", func() uint64 { return serverVersionStat(s.sources.Revision) })
+	gauge("server.memory_allocated", func() uint64 { return readMemoryUsage().GetAllocated() })
+	gauge("server.memory_heap_size", func() uint64 { return readMemoryUsage().GetHeapSize() })
+	gauge("server.memory_physical_size", func() uint64 { return readMemoryUsage().GetTotalPhysicalBytes() })
+	gauge("server.days_until_first_cert_expiring", s.daysToCertExpiry)
 
 	// The control plane dashboard counts proxies by their connection to istiod.
 	stats.GaugeFunc(func() uint64 {
@@ -71,7 +71,7 @@ func (s *Server) registerStats() {
 	xdsCluster("upstream_cx_rx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesReceived })
 	xdsCluster("upstream_cx_tx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesSent })
 	gauge("control_plane.connected_state", func() uint64 { return boolToUint64(s.sources.XDS().Status().Connected) })
-	gauge("workload_discovery.total", func() uint64 { return clampToUint64(int64(s.sources.Workloads())) })
+	gauge("workload_discovery.total", func() uint64 { return clampToUint64(int64(s.sources.WorkloadCount())) })
 }
 
 func boolToUint64(b bool) uint64 { return uint64(promfunc.BoolValue(b)) }
@@ -79,14 +79,14 @@ func boolToUint64(b bool) uint64 { return uint64(promfunc.BoolValue(b)) }
 // versionNumber returns Envoy's server.version statistic: the first six
 // hexadecimal digits of revision as a number. It returns 0 if they are not
 // hexadecimal.
-func versionNumber(revision string) uint64 {
+func serverVersionStat(revision string) uint64 {
 	n, _ := strconv.ParseUint(revision[:min(len(revision), 6)], 16, 64)
 	return n
 }
 
 // daysToExpiry returns the number of whole days until the first leaf or root
 // certificate expires.
-func (s *Server) daysToExpiry() uint64 {
+func (s *Server) daysToCertExpiry() uint64 {
 	first := time.Duration(-1)
 	for _, sec := range s.sources.Secrets().Secrets() {
 		for _, c := range slices.Concat(sec.Chain, sec.Anchors) {

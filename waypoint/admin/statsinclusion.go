@@ -17,8 +17,8 @@ import (
 type statsMatcher []statsPattern
 
 type statsPattern struct {
-	setting, text string
-	matches       func(name string) bool
+	settingName, patternText string
+	matches                  func(name string) bool
 }
 
 func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
@@ -47,7 +47,7 @@ func (list statsMatcher) matches(name string) bool {
 
 // reportUnmatched returns a report for each pattern that matches no statistic.
 // It considers the statistics in stats and the optional ones in candidates.
-func (list statsMatcher) reportUnmatched(
+func (list statsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
 	if len(list) == 0 {
@@ -66,8 +66,8 @@ func (list statsMatcher) reportUnmatched(
 	for i := range list {
 		if !matched[i] {
 			out = append(out, bootstrap.SettingReport{
-				Setting: "annotation sidecar.istio.io/" + list[i].setting + " or ProxyConfig.proxyStatsMatcher",
-				Value:   list[i].text,
+				Setting: "annotation sidecar.istio.io/" + list[i].settingName + " or ProxyConfig.proxyStatsMatcher",
+				Value:   list[i].patternText,
 				Reason:  "matches no statistic that gowaypoint exports with the active configuration",
 			})
 		}
@@ -149,7 +149,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		// together.
 		if len(l.Addresses) > 0 {
 			address := strings.ReplaceAll(l.Addresses[0].String(), ":", "_")
-			accepted, active := s.sources.Connections()
+			accepted, active := s.sources.ConnectionCounts()
 			add(accepted, true, "listener.{listener_address}.downstream_cx_total", address)
 			add(clampToUint64(active), false, "listener.{listener_address}.downstream_cx_active", address)
 			return

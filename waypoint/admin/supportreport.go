@@ -29,28 +29,28 @@ func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 // A supportReport is the response of /census. Its JSON names are part of the
 // public interface.
 type supportReport struct {
-	Counts      map[string]int            `json:"counts"` // number of fields set, by class
-	Fields      []config.UnsupportedField `json:"fields"`
-	LastGood    []config.FailedPart       `json:"behind"` // parts that use their last good version
-	FailedParts []config.FailedPart       `json:"refusals"`
-	Notes       []config.Note             `json:"notes"`
-	Settings    []bootstrap.SettingReport `json:"settings"`
+	Counts      map[string]int              `json:"counts"` // number of fields set, by class
+	Fields      []config.UnsupportedField   `json:"fields"`
+	LastGood    []config.FailClosedResource `json:"behind"` // parts that use their last good version
+	FailedParts []config.FailClosedResource `json:"refusals"`
+	Notes       []config.Note               `json:"notes"`
+	Settings    []bootstrap.SettingReport   `json:"settings"`
 }
 
 func (s *Server) buildSupportReport() *supportReport {
-	rep := s.sources.Report()
+	rep := s.sources.SupportReport()
 	c := &supportReport{ // encode empty lists as [], not null
 		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
-		LastGood: []config.FailedPart{}, FailedParts: []config.FailedPart{},
+		LastGood: []config.FailClosedResource{}, FailedParts: []config.FailClosedResource{},
 		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{},
 			s.sources.IgnoredSettings,
-			s.optionalStats.reportUnmatched(s.sources.Registry().Stats, s.collectOptionalStats)),
+			s.optionalStats.reportUnmatchedPatterns(s.sources.Registry().Stats, s.collectOptionalStats)),
 	}
-	for class, n := range rep.Counts {
+	for class, n := range rep.FieldCountsByClass {
 		c.Counts[xdsfields.SupportClass(class).String()] = n // class indexes a short array
 	}
 	for _, p := range s.sources.Problems().Current() {
-		switch part := (config.FailedPart{Resource: p.Affects, Reason: p.Reason}); p.Kind {
+		switch part := (config.FailClosedResource{Resource: p.Affects, Reason: p.Reason}); p.Kind {
 		case problems.ConfigStale:
 			c.LastGood = append(c.LastGood, part)
 		case problems.ConfigFailsClosed:
@@ -72,7 +72,7 @@ func (c *supportReport) writeText(w http.ResponseWriter) {
 		line("  CLASS\tCOUNT\tFIELD\tWHY\tRESOURCE\tEXAMPLE")
 	}
 	for _, f := range c.Fields {
-		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.Example)
+		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.ExampleValue)
 	}
 	line("\nresources still using their last valid version: %d", len(c.LastGood))
 	for _, b := range c.LastGood {

@@ -52,45 +52,45 @@ import (
 // arrive over a real xDS stream, and populate the real compiler, cluster
 // manager and secret store that the admin endpoints read.
 type testEnv struct {
-	t        *testing.T
-	sent     map[string]map[string]proto.Message // by type URL and name
-	client   *xdsclient.Client
-	compiler *config.Compiler
-	clusters *cluster.Manager
-	secrets  *identity.Store
-	report   atomic.Pointer[config.Report]
-	server   *Server
-	log      *lockedBuffer
+	t             *testing.T
+	sentResources map[string]map[string]proto.Message // by type URL and name
+	xdsClient     *xdsclient.Client
+	compiler      *config.Compiler
+	clusters      *cluster.Manager
+	secrets       *identity.Store
+	report        atomic.Pointer[config.Report]
+	server        *Server
+	log           *lockedBuffer
 
-	mu  sync.Mutex
-	res config.Resources
+	mu        sync.Mutex
+	resources config.Resources
 
-	readyErr     atomic.Pointer[error]
-	draining     atomic.Bool
-	drained      chan bool // receives skip_exit
-	quit         chan struct{}
-	reopenResult chan error // supplies the result of ReopenLogs
+	readyErr         atomic.Pointer[error]
+	draining         atomic.Bool
+	drainCalls       chan bool // receives skip_exit
+	quitCalls        chan struct{}
+	reopenLogsResult chan error // supplies the result of ReopenLogs
 }
 
 const nodeID = "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"
 
 // badListener is the name of a listener that the test environment rejects.
-const badListener = "bad"
+const rejectedListenerName = "bad"
 
 // newTestEnv starts a control plane that serves the sample resources and extra,
 // and waits until all of them have arrived.
 func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	w := &testEnv{
-		t: t, sent: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}), log: &lockedBuffer{},
-		drained: make(chan bool, 1), quit: make(chan struct{}, 1), reopenResult: make(chan error, 1),
+		t: t, sentResources: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}), log: &lockedBuffer{},
+		drainCalls: make(chan bool, 1), quitCalls: make(chan struct{}, 1), reopenLogsResult: make(chan error, 1),
 	}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
 	for _, f := range []string{"cds", "eds", "lds"} {
 		w.loadSample("testdata/" + f + ".json")
 	}
-	for _, m := range w.sent[xdsclient.TypeCluster] { // istiod responds for every requested name
+	for _, m := range w.sentResources[xdsclient.TypeCluster] { // istiod responds for every requested name
 		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" &&
-			w.sent[xdsclient.TypeEndpoint][name] == nil {
+			w.sentResources[xdsclient.TypeEndpoint][name] == nil {
 			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
 		}
 	}
@@ -111,7 +111,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.client = client
+	w.xdsClient = client
 
 	ctx, cancel := context.WithCancel(context.Background())
 	w.server = New(w.sources(), Options{
@@ -129,7 +129,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	})
 	t.Cleanup(func() { cancel(); wg.Wait() })
 	w.waitUntil("all resources", func() bool {
-		for url, m := range w.sent {
+		for url, m := range w.sentResources {
 			if len(client.Snapshot(url).Entries) != len(m) {
 				return false
 			}
@@ -148,7 +148,7 @@ func (w *testEnv) sources() Sources {
 		IgnoredSettings: []bootstrap.SettingReport{
 			{Setting: "env FOO", Value: "bar", Reason: "has no effect here", Warn: true},
 		},
-		Quit:     func() { w.quit <- struct{}{} },
+		Quit:     func() { w.quitCalls <- struct{}{} },
 		LogLevel: &slog.LevelVar{},
 	}
 }
@@ -162,20 +162,20 @@ type fakeProxy struct {
 	tap      tap.Tap
 }
 
-func (p *fakeProxy) Node() *corev3.Node           { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
-func (p *fakeProxy) Started() time.Time           { return p.started }
-func (p *fakeProxy) XDS() *xdsclient.Client       { return p.client }
-func (p *fakeProxy) Secrets() *identity.Store     { return p.secrets }
-func (p *fakeProxy) Clusters() *cluster.Manager   { return p.clusters }
-func (p *fakeProxy) Registry() *metrics.Registry  { return p.registry }
-func (p *fakeProxy) Report() *config.Report       { return p.report.Load() }
-func (p *fakeProxy) Failures() *diagnosis.Log     { return diagnosis.NewLog(eventlog.New(nil)) }
-func (p *fakeProxy) Tap() *tap.Tap                { return &p.tap }
-func (p *fakeProxy) Workloads() int               { return 7 }
-func (p *fakeProxy) Connections() (uint64, int64) { return 7, 3 }
-func (p *fakeProxy) Draining() bool               { return p.draining.Load() }
-func (p *fakeProxy) StartDrain(skipExit bool)     { p.drained <- skipExit }
-func (p *fakeProxy) ReopenLogs() error            { return <-p.reopenResult }
+func (p *fakeProxy) Node() *corev3.Node                { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
+func (p *fakeProxy) StartTime() time.Time              { return p.started }
+func (p *fakeProxy) XDS() *xdsclient.Client            { return p.xdsClient }
+func (p *fakeProxy) Secrets() *identity.Store          { return p.secrets }
+func (p *fakeProxy) Clusters() *cluster.Manager        { return p.clusters }
+func (p *fakeProxy) Registry() *metrics.Registry       { return p.registry }
+func (p *fakeProxy) SupportReport() *config.Report     { return p.report.Load() }
+func (p *fakeProxy) FailureLog() *diagnosis.Log        { return diagnosis.NewLog(eventlog.New(nil)) }
+func (p *fakeProxy) Tap() *tap.Tap                     { return &p.tap }
+func (p *fakeProxy) WorkloadCount() int                { return 7 }
+func (p *fakeProxy) ConnectionCounts() (uint64, int64) { return 7, 3 }
+func (p *fakeProxy) Draining() bool                    { return p.draining.Load() }
+func (p *fakeProxy) StartDrain(skipExit bool)          { p.drainCalls <- skipExit }
+func (p *fakeProxy) ReopenLogs() error                 { return <-p.reopenLogsResult }
 
 func (p *fakeProxy) CompiledConfig() *compiled.Config {
 	return &compiled.Config{Listeners: []*compiled.Listener{{
@@ -187,7 +187,7 @@ func (p *fakeProxy) CompiledConfig() *compiled.Config {
 
 func (p *fakeProxy) Problems() *problems.List {
 	return problems.New(nil, nil, func() (list []problems.Problem) {
-		for _, b := range p.Report().Unapplied {
+		for _, b := range p.SupportReport().UnappliedResources {
 			one := problems.Problem{
 				Kind: problems.ConfigFailsClosed, Reason: b.Reason, Affects: b.Resource, Serves: problems.ServesNone,
 			}
@@ -229,10 +229,10 @@ func (w *testEnv) loadSample(file string) {
 
 func (w *testEnv) addResource(m proto.Message) {
 	url := typeURLPrefix + string(m.ProtoReflect().Descriptor().FullName())
-	if w.sent[url] == nil {
-		w.sent[url] = map[string]proto.Message{}
+	if w.sentResources[url] == nil {
+		w.sentResources[url] = map[string]proto.Message{}
 	}
-	w.sent[url][cache.GetResourceName(m)] = m
+	w.sentResources[url][cache.GetResourceName(m)] = m
 }
 
 // startControlPlane starts go-control-plane's delta ADS server with the added
@@ -240,7 +240,7 @@ func (w *testEnv) addResource(m proto.Message) {
 func (w *testEnv) startControlPlane() string {
 	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	all := map[string][]types.Resource{}
-	for url, set := range w.sent {
+	for url, set := range w.sentResources {
 		for _, m := range set {
 			all[url] = append(all[url], m)
 		}
@@ -269,9 +269,9 @@ func (w *testEnv) startControlPlane() string {
 func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	set := w.res.ByType(u.TypeURL, true)
+	set := w.resources.ByType(u.TypeURL, true)
 	for _, r := range u.Changed {
-		if r.Name == badListener {
+		if r.Name == rejectedListenerName {
 			rejected = append(rejected, r.Reject("address", "must be set"))
 			continue
 		}
@@ -279,9 +279,9 @@ func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 			set[r.Name] = config.Resource{Raw: r.Value}
 		}
 	}
-	p, report := w.compiler.Compile(w.res)
+	p, report := w.compiler.Compile(w.resources)
 	w.report.Store(report)
-	w.client.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
+	w.xdsClient.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
 	w.clusters.Update(p)
 	return rejected
 }
@@ -296,7 +296,7 @@ func (w *testEnv) fillSecrets() {
 		w.secrets.SetAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}
-	w.secrets.Require("kubernetes://never")
+	w.secrets.RequireSecret("kubernetes://never")
 }
 
 func (w *testEnv) waitUntil(desc string, ok func() bool) {
@@ -404,4 +404,4 @@ func clusterWithoutEndpoints() *clusterv3.Cluster {
 	}
 }
 
-func (w *testEnv) History() *history.Recorder { return &history.Recorder{} }
+func (w *testEnv) TrafficHistory() *history.Recorder { return &history.Recorder{} }

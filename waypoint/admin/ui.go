@@ -39,9 +39,9 @@ func (s *Server) serveHelp(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) helpText() string {
 	var b strings.Builder
 	b.WriteString("  /: Admin home page\n")
-	for _, p := range s.endpoints() {
+	for _, p := range s.adminEndpoints() {
 		b.WriteString("  " + p.path + ": " + p.help)
-		if p.mutates {
+		if p.mutatesState {
 			b.WriteString(" (POST)")
 		}
 		b.WriteString("\n")
@@ -51,7 +51,7 @@ func (s *Server) helpText() string {
 
 // serveIndex serves the admin UI, which "istioctl dashboard proxy" opens.
 func (s *Server) serveIndex(w http.ResponseWriter, _ *http.Request) {
-	writeIndex(w, podName(s.sources.Node().GetId()), s.state().String(), s.endpoints())
+	writeIndex(w, podName(s.sources.Node().GetId()), s.envoyServerState().String(), s.adminEndpoints())
 }
 
 // writeIndex responds with the admin UI, which links to the given endpoints.
@@ -60,7 +60,7 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndp
 	for _, p := range endpoints {
 		path := html.EscapeString(p.path)
 		link := `<a href="` + path + `">` + path + `</a>`
-		if p.mutates {
+		if p.mutatesState {
 			link = `<code>curl -X POST localhost:15000` + path + `</code>`
 		}
 		pages.WriteString(`<tr><td class="text">` + link + `</td><td class="text">` +

@@ -25,7 +25,7 @@ import (
 // This is enough to compare two proxies. The content is not shown, because it
 // cannot be redacted field by field. No proto has fields with these names, so a
 // reader that knows the type skips them.
-type fallbackResolver struct {
+type fallbackTypeResolver struct {
 	*protoregistry.Types
 	// decodePrefixes lists the prefixes of the message names to decode. If it
 	// is nil, all linked types are decoded.
@@ -34,9 +34,9 @@ type fallbackResolver struct {
 
 // decodeLevels lists the decodePrefixes to try in order: all types, then
 // resources without their extensions, then only the admin API's own messages.
-var decodeLevels = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
+var decodePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
-func (r fallbackResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	wanted := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
 	if r.decodePrefixes == nil || slices.ContainsFunc(r.decodePrefixes, wanted) {
@@ -55,8 +55,8 @@ var undecodedType = sync.OnceValue(func() protoreflect.MessageType {
 		MessageType: []*descriptorpb.DescriptorProto{{
 			Name: proto.String("Undecoded"),
 			Field: []*descriptorpb.FieldDescriptorProto{
-				undecodedField("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
-				undecodedField("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
+				newPlaceholderField("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
+				newPlaceholderField("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
 			},
 		}},
 	}, nil)
@@ -66,7 +66,7 @@ var undecodedType = sync.OnceValue(func() protoreflect.MessageType {
 	return undecodedMessageType{dynamicpb.NewMessageType(file.Messages().Get(0))}
 })
 
-func undecodedField(
+func newPlaceholderField(
 	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
 ) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{
@@ -88,9 +88,9 @@ type undecodedMessage struct{ protoreflect.Message }
 func (u undecodedMessage) ProtoReflect() protoreflect.Message   { return u }
 func (u undecodedMessage) Interface() protoreflect.ProtoMessage { return u }
 func (u undecodedMessage) ProtoMethods() *protoiface.Methods {
-	return &protoiface.Methods{Unmarshal: u.describe}
+	return &protoiface.Methods{Unmarshal: u.recordSizeAndDigest}
 }
-func (u undecodedMessage) describe(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
+func (u undecodedMessage) recordSizeAndDigest(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
 	fields := u.Descriptor().Fields()
 	sum := sha256.Sum256(in.Buf)
 	u.Set(fields.ByNumber(1),

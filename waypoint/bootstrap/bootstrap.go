@@ -33,7 +33,7 @@ type Options struct {
 	Version string
 	// Interfaces returns the addresses of the network interfaces. If it is nil,
 	// net.InterfaceAddrs is used.
-	Interfaces func() ([]net.Addr, error)
+	InterfaceAddrs func() ([]net.Addr, error)
 }
 
 // Bootstrap holds all settings that are known at startup. It is not modified
@@ -44,7 +44,7 @@ type Bootstrap struct {
 	Node        *corev3.Node
 	Labels      map[string]string // pod labels, without pod-template-hash
 	Annotations map[string]string
-	IPs         []netip.Addr // never empty; the node ID uses the first
+	PodIPs      []netip.Addr // never empty; the node ID uses the first
 	ProxyConfig *meshv1.ProxyConfig
 
 	Discovery DiscoveryConfig
@@ -70,7 +70,7 @@ type Bootstrap struct {
 	// LogReasons is the value for waypoint.Config.LogDenialReasons
 	// (GOWAYPOINT_ACCESS_LOG_REASON). Like all GOWAYPOINT_ settings, it can be
 	// set in the environment or in ProxyConfig.proxyMetadata.
-	LogReasons bool
+	LogDenialReasons bool
 	// InsecureRegistries is the value for waypoint.Config.InsecureRegistries
 	// (WASM_INSECURE_REGISTRIES, comma-separated).
 	InsecureRegistries []string
@@ -106,7 +106,7 @@ type Bootstrap struct {
 
 	// Reports lists the settings that are set but not supported, sorted by
 	// name.
-	Reports []SettingReport
+	UnsupportedSettings []SettingReport
 }
 
 // DiscoveryConfig specifies how to connect to istiod's xDS server.
@@ -177,14 +177,14 @@ func Load(o Options) (*Bootstrap, error) {
 	if err := b.readPodInfo(env); err != nil {
 		return nil, err
 	}
-	if err := checkLabels(b.Labels, env); err != nil {
+	if err := checkPodLabels(b.Labels, env); err != nil {
 		return nil, err
 	}
 	if err := b.buildProxyConfig(env); err != nil {
 		return nil, err
 	}
-	reportProxyConfig(b.ProxyConfig, rep)
-	if b.IPs, err = instanceIPs(env.vars["INSTANCE_IP"], o.Interfaces); err != nil {
+	reportUnsupportedProxyConfig(b.ProxyConfig, rep)
+	if b.PodIPs, err = instanceIPs(env.vars["INSTANCE_IP"], o.InterfaceAddrs); err != nil {
 		return nil, err
 	}
 	b.Ports = Ports{
@@ -205,15 +205,15 @@ func Load(o Options) (*Bootstrap, error) {
 		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false",
 			"URL fragments are always stripped, so that policies and the backend see the same path")
 	}
-	if err := b.buildIdentity(env); err != nil {
+	if err := b.buildIdentityAndDiscovery(env); err != nil {
 		return nil, err
 	}
 	b.Stats = b.readStatsConfig(rep)
 	if b.Node, err = b.newNode(env, o.Version); err != nil {
 		return nil, err
 	}
-	b.Reports = *rep
-	slices.SortStableFunc(b.Reports, func(a, b SettingReport) int { return strings.Compare(a.Setting, b.Setting) })
+	b.UnsupportedSettings = *rep
+	slices.SortStableFunc(b.UnsupportedSettings, func(a, b SettingReport) int { return strings.Compare(a.Setting, b.Setting) })
 	return b, nil
 }
 

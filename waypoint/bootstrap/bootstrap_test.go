@@ -19,7 +19,7 @@ import (
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
 
-var update = flag.Bool("update", false, "rewrite the expected output in testdata")
+var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // A fixtureSection is one "-- name --" part of a fixture.
 type fixtureSection struct{ name, text string }
@@ -51,7 +51,7 @@ func TestFixtures(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			o := Options{RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) {
+			o := Options{RootDir: t.TempDir(), Version: "0.1.0", InterfaceAddrs: func() ([]net.Addr, error) {
 				return []net.Addr{
 					&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
 					&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
@@ -86,7 +86,7 @@ func TestFixtures(t *testing.T) {
 				input.WriteString(s.text)
 			}
 			got := input.String() + strings.ReplaceAll(renderBootstrap(t, o), o.RootDir, "ROOT")
-			if *update {
+			if *updateGolden {
 				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -122,14 +122,14 @@ func renderBootstrap(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n",
 		id.CSR.Address, id.CSR.ServerName,
 		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL,
-		id.CSR.GraceRatio, id.CSR.GraceJitter, id.FileMounted, id.OutputDir)
+		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceJitter, id.FileMounted, id.OutputDir)
 	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain,
 		b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
 	fmt.Fprintf(&out, "log %q components %q agent %q json=%v\n", b.Flags.ProxyLogLevel, b.Flags.ProxyComponentLogLevel,
 		b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
 	out.WriteString("-- reports --\n")
-	for _, r := range b.Reports {
+	for _, r := range b.UnsupportedSettings {
 		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Warn], r.Setting,
 			r.Value, r.Reason)
 	}
@@ -247,14 +247,14 @@ func TestGowaypointSettings(t *testing.T) {
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=localhost", life: life(0, 0, 20), reported: true},
 	} {
 		b := loadWithEnv(t, c.env)
-		if b.LogReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life ||
+		if b.LogDenialReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life ||
 			fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
-			t.Errorf("%s: %v %+v %v", c.env, b.LogReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges)
+			t.Errorf("%s: %v %+v %v", c.env, b.LogDenialReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges)
 		}
-		if reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+		if reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 			return strings.Contains(r.Setting, gowaypointEnvPrefix)
 		}); reported != c.reported {
-			t.Errorf("%s: reports %v", c.env, b.Reports)
+			t.Errorf("%s: reports %v", c.env, b.UnsupportedSettings)
 		}
 	}
 }
@@ -281,11 +281,11 @@ func TestMaxConnections(t *testing.T) {
 		{`PROXY_CONFIG={"runtimeValues":{"overload.global_downstream_max_connections":"9","other":"x"}}`, 9, true},
 	} {
 		b := loadWithEnv(t, c.env)
-		reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+		reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 			return strings.Contains(r.Setting, "MAX_CONNECTIONS") || strings.Contains(r.Setting, "runtimeValues")
 		})
 		if b.MaxConnections != c.want || reported != c.reported {
-			t.Errorf("%s: %d, reports %v", c.env, b.MaxConnections, b.Reports)
+			t.Errorf("%s: %d, reports %v", c.env, b.MaxConnections, b.UnsupportedSettings)
 		}
 	}
 }
@@ -296,7 +296,7 @@ func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	t.Helper()
 	b, err := Load(Options{
 		RootDir: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"},
-		Version: "1.0.0", Interfaces: func() ([]net.Addr, error) {
+		Version: "1.0.0", InterfaceAddrs: func() ([]net.Addr, error) {
 			return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
 		}, Env: []string{
 			env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
@@ -328,11 +328,11 @@ func TestTrustedGateways(t *testing.T) {
 // that the other ranges stay blocked.
 func TestWasmFetchSettings(t *testing.T) {
 	b := loadWithEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
-	reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+	reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 		return strings.Contains(r.Setting, "BLOCKED_CIDRS")
 	})
 	if got := fmt.Sprint(b.WasmBlockedRanges); got != "[10.0.0.0/8 fd00::/8]" || !reported {
-		t.Errorf("got ranges %s and reports %v", got, b.Reports)
+		t.Errorf("got ranges %s and reports %v", got, b.UnsupportedSettings)
 	}
 	if got := loadWithEnv(t, "ISTIO_WASM_MAX_BINARY_SIZE_BYTES=1000").WasmMaxBytes; got != 1000 {
 		t.Errorf("got size limit %d, want 1000", got)

@@ -63,7 +63,7 @@ func (e envReader) getPort(name string, def int) int {
 
 // withPrefix returns the variables whose names begin with prefix, keyed by the
 // rest of the name.
-func (e envReader) withPrefix(prefix string) map[string]string {
+func (e envReader) varsWithPrefix(prefix string) map[string]string {
 	out := map[string]string{}
 	for k, v := range e.vars {
 		if name, ok := strings.CutPrefix(k, prefix); ok && name != "" {

@@ -43,7 +43,7 @@ func FuzzLoad(f *testing.F) {
 			RootDir: "testdata/none", Version: "1.0.0", Args: append([]string{
 				"proxy", "waypoint", "--domain", "shop.svc.cluster.local",
 			}, strings.Fields(flags)...),
-			Interfaces: func() ([]net.Addr, error) { return nil, nil },
+			InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 			Env: []string{"PROXY_CONFIG=" + proxyConfig, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w",
 				"INSTANCE_IP=10.0.0.1",
 				"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true", env},

@@ -208,8 +208,8 @@ var proxyConfigSupport = map[string]struct {
 // Istio passes the limit to Envoy's overload manager at startup.
 const (
 	// In proxyMetadata or the environment.
-	metaMaxConnections    = "ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS"
-	runtimeMaxConnections = "overload.global_downstream_max_connections" // in runtimeValues
+	maxConnectionsMetadataKey = "ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS"
+	maxConnectionsRuntimeKey  = "overload.global_downstream_max_connections" // in runtimeValues
 )
 
 // readMaxConnections returns the downstream connection limit, or 0 if there is
@@ -219,9 +219,9 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 		return int(n)
 	}
 	for _, source := range []struct{ field, value string }{
-		{"ProxyConfig.proxyMetadata." + metaMaxConnections, pc.GetProxyMetadata()[metaMaxConnections]},
-		{"env " + metaMaxConnections, env.vars[metaMaxConnections]},
-		{"ProxyConfig.runtimeValues." + runtimeMaxConnections, pc.GetRuntimeValues()[runtimeMaxConnections]},
+		{"ProxyConfig.proxyMetadata." + maxConnectionsMetadataKey, pc.GetProxyMetadata()[maxConnectionsMetadataKey]},
+		{"env " + maxConnectionsMetadataKey, env.vars[maxConnectionsMetadataKey]},
+		{"ProxyConfig.runtimeValues." + maxConnectionsRuntimeKey, pc.GetRuntimeValues()[maxConnectionsRuntimeKey]},
 	} {
 		if source.value == "" {
 			continue
@@ -237,10 +237,10 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 
 // reportProxyConfig reports the unsupported fields of pc that are set to a
 // non-default value.
-func reportProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
-	if _, has := pc.GetRuntimeValues()[runtimeMaxConnections]; has {
+func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
+	if _, has := pc.GetRuntimeValues()[maxConnectionsRuntimeKey]; has {
 		pc = proto.CloneOf(pc)
-		delete(pc.RuntimeValues, runtimeMaxConnections)
+		delete(pc.RuntimeValues, maxConnectionsRuntimeKey)
 	}
 	def := defaultProxyConfig().ProtoReflect()
 	pc.ProtoReflect().Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {

@@ -30,7 +30,7 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
 		}
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -39,7 +39,7 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 
 // pickShares picks a host n times and returns each endpoint's fraction of the
 // picks.
-func pickShares(t *testing.T, c *Cluster, n int) map[string]float64 {
+func pickFractionsByHost(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}
 	for range n {
@@ -63,7 +63,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 	}
 	for _, p := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.Random} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LBConfig{Policy: p}})
-		for k, s := range pickShares(t, c, 9000) {
+		for k, s := range pickFractionsByHost(t, c, 9000) {
 			if !approxEqual(s, 1.0/3) {
 				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
 			}
@@ -73,7 +73,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy
 		}
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
-		if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
+		if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
 			!approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
@@ -91,7 +91,7 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 		busy.BeginRequest()
 	}
 	// Picked only if both choices select it.
-	if s := pickShares(t, c, 4000); !approxEqual(s[busy.Key], 0.25) {
+	if s := pickFractionsByHost(t, c, 4000); !approxEqual(s[busy.Key], 0.25) {
 		t.Errorf("the busy one gets %.2f", s[busy.Key])
 	}
 }
@@ -103,7 +103,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 			newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		},
 	})
-	if s := pickShares(t, c, 100); s["10.0.0.1:80"] < 0.999 {
+	if s := pickFractionsByHost(t, c, 100); s["10.0.0.1:80"] < 0.999 {
 		t.Errorf("an unhealthy endpoint was picked: %v", s)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
@@ -124,7 +124,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
-	if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
+	if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
 	}
 }
@@ -161,7 +161,7 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}},
 	})
-	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.Active() != 1 {
+	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.InFlight() != 1 {
 		t.Error("the host's state was lost")
 	}
 	empty := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
@@ -169,7 +169,7 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	if m.Get("c") == nil {
 		t.Error("gone before it was pruned")
 	}
-	m.Prune()
+	m.PruneRemovedClusters()
 	if m.Get("c") != nil {
 		t.Error("still there after it was pruned")
 	}
@@ -232,7 +232,7 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 // TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
 // about three connections of 100 streams, not one connection each.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
-	if n := countConnsFor250Requests(t, unlimited); n < 3 || n > 5 {
+	if n := countConnsFor250Requests(t, noBreakerLimit); n < 3 || n > 5 {
 		t.Errorf("%d connections for 250 streams", n)
 	}
 }
@@ -252,7 +252,7 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2,
 		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited,
+			MaxConnections: limit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
 		}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
@@ -316,7 +316,7 @@ func TestConnectErrorNamesFailedHop(t *testing.T) {
 	})
 	_, err := c.Hosts()[0].Acquire(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.Hop != "dial 127.0.0.1:1" {
+	if !errors.As(err, &ce) || ce.FailedHop != "dial 127.0.0.1:1" {
 		t.Errorf("%v", err)
 	}
 }

@@ -49,7 +49,7 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 			f.setTunnelBehavior(c.delay, c.rejects)
 			_, err := h.Acquire(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
-			if !ok || err.Error() != c.want || ce.Timeout != c.timeout || ce.singleHop != (len(c.hops) == 1) ||
+			if !ok || err.Error() != c.want || ce.TimedOut != c.timeout || ce.dialedDirectly != (len(c.hops) == 1) ||
 				c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
 				f.t.Errorf("after %v: %#v, want %s", time.Since(f.startTime), err, c.want)
 			}
@@ -57,7 +57,7 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 				h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
 				f.t.Errorf("%s: %d failures are counted", c.want, h.Stats.ConnectFail.Load())
 			}
-			f.wantConnections(h, c.left...)
+			f.checkConnectionStates(h, c.left...)
 		})
 	}
 	invalid := podEndpoint(1)
@@ -96,11 +96,11 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*Binding]string{
-		c.BindSession(client, local):                                "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.BindRequest(&message.Head{Authority: "a"}, client, local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.BindSession(client, netip.AddrPort{}):                     "PROXY UNKNOWN\r\n",
-		c.BindSession(netip.AddrPort{}, local):                      "PROXY UNKNOWN\r\n",
+	for b, want := range map[*ConnBinding]string{
+		c.BindingForSession(client, local):                                "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.BindingForRequest(&message.Head{Authority: "a"}, client, local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.BindingForSession(client, netip.AddrPort{}):                     "PROXY UNKNOWN\r\n",
+		c.BindingForSession(netip.AddrPort{}, local):                      "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
@@ -119,21 +119,21 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
-		want Binding
+		want ConnBinding
 	}{
-		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, Binding{ServerName: "a.example", SendSNI: true}},
-		{compiled.Cluster{AutoSANValidation: true}, Binding{ServerName: "a.example", VerifyName: true}},
-		{compiled.Cluster{SendsProxyHeader: true}, Binding{Client: client, Local: client}},
+		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, ConnBinding{ServerName: "a.example", SendSNI: true}},
+		{compiled.Cluster{AutoSANValidation: true}, ConnBinding{ServerName: "a.example", VerifyName: true}},
+		{compiled.Cluster{SendsProxyHeader: true}, ConnBinding{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.BindRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")},
+		b := cluster.BindingForRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")},
 			client, client)
 		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI ||
 			(names.VerifyHosts != nil) != b.VerifyName {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.BindSession(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.BindingForSession(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
@@ -155,10 +155,10 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}},
 		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
-		if other, ok := seen[hopsKey(hops)]; ok {
+		if other, ok := seen[poolKeyForHops(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
 		}
-		seen[hopsKey(hops)] = i
+		seen[poolKeyForHops(hops)] = i
 	}
 }
 
@@ -170,7 +170,7 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	cfg := compiled.Cluster{
 		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
-	lease := func(f *fakeNode, within time.Duration) (Lease, error) {
+	lease := func(f *fakeNode, within time.Duration) (StreamLease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
 		return f.cluster.Lease(ctx, &PickContext{}, message.HTTP11, nil)
@@ -178,11 +178,11 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
-			if err != nil || h.Active() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
-				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessWatched.Load() {
-				f.t.Fatalf("%v, %d active", err, h.Active())
+			if err != nil || h.InFlight() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
+				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.inLivenessCheck.Load() {
+				f.t.Fatalf("%v, %d active", err, h.InFlight())
 			}
-			if _, err := lease(f, time.Second); !errors.Is(err, ErrOverflow) {
+			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("beyond max_requests: %v", err)
 			}
 			if got := sendAndRelease(&l, "/"); got != "1" {
@@ -194,8 +194,8 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		f.setTunnelBehavior(0, true)
-		if _, err := lease(f, time.Second); err == nil || h.Active() != 0 || !h.Ejected() {
-			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.Active(), h.Ejected())
+		if _, err := lease(f, time.Second); err == nil || h.InFlight() != 0 || !h.Ejected() {
+			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.InFlight(), h.Ejected())
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
 			f.t.Errorf("without endpoints: %v", err)
@@ -206,8 +206,8 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
-			if _, err := lease(f, 20*time.Millisecond); err == nil || h.Active() != 0 || h.Ejected() {
-				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.Active(), h.Ejected())
+			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlight() != 0 || h.Ejected() {
+				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.InFlight(), h.Ejected())
 			}
 		}
 		time.Sleep(time.Second)
@@ -262,7 +262,7 @@ func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 					p.setMode(h, podDead)
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
-					!c.Hosts()[1].Avoided() {
+					!c.Hosts()[1].IsAvoidedByLB() {
 					t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(),
 						c.Stats.Ejections.Load())
 				}
@@ -291,7 +291,7 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			var seen []string
-			m := NewManager(Options{DialPolicy: DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
+			m := NewManager(Options{DialPolicy: DialPolicy{ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
 				Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
 					seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
 					switch address {
@@ -339,8 +339,8 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 			if got := []string{
 				<-served, <-served, <-served,
 			}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) ||
-				len(f.cluster.pending.waiters) > 0 {
-				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.cluster.pending.waiters))
+				len(f.cluster.pendingRequests.waiters) > 0 {
+				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.cluster.pendingRequests.waiters))
 			}
 		})
 	}
@@ -351,7 +351,7 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, err := h.Acquire(ctx, message.HTTP11, nil)
-		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.Timeout {
+		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
 			f.t.Errorf("when its time is over: %v", err)
 		}
 	})
@@ -362,7 +362,7 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 // same request twice.
 func TestPendingQueueWakeOrder(t *testing.T) {
 	a, b, other := &Host{}, &Host{}, &Host{}
-	q := &pendingQueue{}
+	q := &pendingRequestQueue{}
 	for _, h := range []*Host{a, a, b, b, a} {
 		q.waiters = append(q.waiters, &pendingRequest{host: h, ready: make(chan struct{}, 1)})
 	}
@@ -394,7 +394,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 			c := &f.cluster.Stats
 			if got := fmt.Sprintf(
 				"host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
-				h.Active(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(), h.Stats.ConnectTotal.Load(),
+				h.InFlight(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(), h.Stats.ConnectTotal.Load(),
 				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(),
 				c.ConnectionsTotal.Load()); got != counts {
 				f.t.Errorf("%s: %s", when, got)

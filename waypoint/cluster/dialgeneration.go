@@ -27,7 +27,7 @@ func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dial
 // AllowsLongLived reports whether a long-lived stream, such as a WebSocket or a
 // TCP session, may continue on a connection dialed at generation w. It returns
 // false if TLS to the endpoint has since been enabled or tightened.
-func (w DialGeneration) AllowsLongLived() bool {
+func (w DialGeneration) AllowsLongLivedStreams() bool {
 	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
 }
 
@@ -43,7 +43,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	old := h.endpoint.Swap(ep)
-	if old == nil || !sanCheckAdded && hopsKey(old.Hops) == hopsKey(ep.Hops) {
+	if old == nil || !sanCheckAdded && poolKeyForHops(old.Hops) == poolKeyForHops(ep.Hops) {
 		return
 	}
 	// Increment after storing the endpoint, so that a reader of the new

@@ -21,17 +21,17 @@ import (
 type DialPolicy struct {
 	// LocalAddrs lists forbidden addresses of the node and this pod, in
 	// addition to those of the pod's network interfaces.
-	LocalAddrs []netip.Addr
+	ForbiddenLocalAddrs []netip.Addr
 	// Allowed lists ranges that may be dialed even though they would otherwise
 	// be forbidden.
-	Allowed []netip.Prefix
+	AllowedRanges []netip.Prefix
 }
 
 // checkAddr returns an error that explains why a must not be dialed, or nil if
 // it is allowed.
 func (r *DialPolicy) checkAddr(a netip.Addr) error {
 	a = a.Unmap().WithZone("")
-	if slices.ContainsFunc(r.Allowed, func(p netip.Prefix) bool { return p.Contains(a) }) {
+	if slices.ContainsFunc(r.AllowedRanges, func(p netip.Prefix) bool { return p.Contains(a) }) {
 		return nil
 	}
 	kind := ""
@@ -44,9 +44,9 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		kind = "a link-local address"
 	case a.IsMulticast():
 		kind = "a multicast address"
-	case netguard.IsMetadata(a):
+	case netguard.IsCloudMetadataAddr(a):
 		kind = "a cloud metadata address"
-	case slices.Contains(r.LocalAddrs, a) || isInterfaceAddr(a):
+	case slices.Contains(r.ForbiddenLocalAddrs, a) || isInterfaceAddr(a):
 		kind = "an address of this node"
 	default:
 		return nil
@@ -89,7 +89,7 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 				continue
 			}
 		}
-		if c, err = m.dialWithTimeShare(ctx, address, len(addresses)-i); err == nil || ctx.Err() != nil {
+		if c, err = m.dialWithSplitTimeout(ctx, address, len(addresses)-i); err == nil || ctx.Err() != nil {
 			return c, err
 		}
 	}
@@ -98,10 +98,10 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 
 // dialWithTimeShare dials address with an equal share of the time remaining in
 // ctx. left is the number of addresses still to be tried, including this one.
-func (m *Manager) dialWithTimeShare(ctx context.Context, address string, left int) (net.Conn, error) {
-	if end, ok := ctx.Deadline(); ok && left > 1 {
+func (m *Manager) dialWithSplitTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
+	if end, ok := ctx.Deadline(); ok && remainingAddrs > 1 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/time.Duration(left))
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/time.Duration(remainingAddrs))
 		defer cancel()
 	}
 	return m.opts.Dialer.DialContext(ctx, "tcp", address)

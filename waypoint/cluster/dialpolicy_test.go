@@ -13,7 +13,7 @@ func TestDialPolicyRejectsCloudMetadata(t *testing.T) {
 		if (&DialPolicy{}).checkAddr(a) == nil {
 			t.Errorf("%s is reachable by default", a)
 		}
-		exception := &DialPolicy{Allowed: []netip.Prefix{netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())}}
+		exception := &DialPolicy{AllowedRanges: []netip.Prefix{netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())}}
 		if err := exception.checkAddr(a); err != nil {
 			t.Errorf("%s is rejected although it is allowed: %v", a, err)
 		}

@@ -52,10 +52,10 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 					d.Refresh, d.MinRefresh, d.MaxPendingRequests = time.Minute, 5*time.Second, 1
 				})
 				pickAddressOrError(cluster, "a.example.com")
-				z.set("a.example.com", "198.51.100.2")
+				z.setAddrs("a.example.com", "198.51.100.2")
 				time.Sleep(holds + c.after)
-				z.gate = make(chan struct{})
-				time.AfterFunc(time.Millisecond, func() { close(z.gate) })
+				z.lookupGate = make(chan struct{})
+				time.AfterFunc(time.Millisecond, func() { close(z.lookupGate) })
 				got := pickAddressOrError(cluster, "a.example.com")
 				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
 					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got,
@@ -104,7 +104,7 @@ func TestDNSCacheEviction(t *testing.T) {
 		for _, n := range []int{1, 3, 4} {
 			hosts[n].BeginRequest()
 		}
-		if e, ok := errors.AsType[*NameError](use(5)); !ok || !e.Overflow {
+		if e, ok := errors.AsType[*DNSNameError](use(5)); !ok || !e.IsOverflow {
 			t.Errorf("when all have requests: %v", e)
 		}
 		hosts[1].EndRequest()
@@ -212,8 +212,8 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			z := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
-			z.gate = make(chan struct{})
-			time.AfterFunc(takes, func() { close(z.gate) })
+			z.lookupGate = make(chan struct{})
+			time.AfterFunc(takes, func() { close(z.lookupGate) })
 			m := NewManager(Options{Resolver: z})
 			defer m.Close()
 			m.Update(&compiled.Config{
@@ -267,13 +267,13 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	} {
 		for _, readSize := range []int{1, 512} {
 			l := &dnsConn{
-				Conn: readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))},
-				ttl:  &ttlRecorder{}, isStream: true,
+				Conn:        readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))},
+				ttlRecorder: &ttlRecorder{}, isStream: true,
 			}
 			for err := error(nil); err == nil; {
 				_, err = l.Read(make([]byte, readSize))
 			}
-			if got := l.ttl.get(); got != c.want {
+			if got := l.ttlRecorder.shortestTTL(); got != c.want {
 				t.Errorf("%s, in pieces of %d: %v", name, readSize, got)
 			}
 		}
@@ -305,7 +305,7 @@ func TestDNSQueryIsRetransmitted(t *testing.T) {
 				all += fmt.Sprint(string(b[:n]), " at ", time.Since(start), ", ")
 			}
 		}()
-		c := &dnsPacketConn{dnsConn: dnsConn{Conn: ours, ttl: &ttlRecorder{}}}
+		c := &dnsPacketConn{dnsConn: dnsConn{Conn: ours, ttlRecorder: &ttlRecorder{}}}
 		_ = c.SetDeadline(start.Add(2500 * time.Millisecond))
 		_, _ = c.Write([]byte("one"))
 		_, _ = c.Write([]byte("two"))

@@ -49,15 +49,15 @@ type podTunnel struct {
 	endReason string       // how and when; empty while open
 }
 
-var noLimits = compiled.CircuitBreakers{
-	MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+var unlimitedBreakers = compiled.CircuitBreakers{
+	MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
 }
 
 // podEndpoint returns the endpoint of the fakeNode's nth pod, with more as
 // additional hops.
-func podEndpoint(n int, more ...compiled.Hop) *compiled.Endpoint {
+func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 	e := newTestEndpoint(fmt.Sprintf("10.0.0.%d:80", n), 1, 0, 0)
-	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Key}}}, more...)
+	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Key}}}, extraHops...)
 	return e
 }
 
@@ -79,7 +79,7 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 			cfg.Endpoints = []*compiled.Endpoint{podEndpoint(1)}
 		}
 		if cfg.Name = "c"; cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
-			cfg.CircuitBreakers = noLimits
+			cfg.CircuitBreakers = unlimitedBreakers
 		}
 		f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		f.cluster = f.manager.Get("c")
@@ -211,7 +211,7 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 }
 
 // acquireLease acquires a stream to h for a downstream HTTP/1.1 request.
-func (f *fakeNode) acquireLease(h *Host, b *Binding) *Lease {
+func (f *fakeNode) acquireLease(h *Host, b *ConnBinding) *StreamLease {
 	f.t.Helper()
 	l, ok := h.TryAcquire(message.HTTP11, b)
 	if !ok {
@@ -225,7 +225,7 @@ func (f *fakeNode) acquireLease(h *Host, b *Binding) *Lease {
 
 // sendAndRelease sends a request on l and releases it. It returns the number of
 // the connection that was used, or the error text.
-func sendAndRelease(l *Lease, path string) string {
+func sendAndRelease(l *StreamLease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
 	err := l.Stream.WriteHead(head, true)
@@ -245,7 +245,7 @@ func sendAndRelease(l *Lease, path string) string {
 
 // wantRequestOnConn sends a request and verifies that it uses the connection
 // with the number want.
-func (f *fakeNode) wantRequestOnConn(h *Host, b *Binding, want string) {
+func (f *fakeNode) checkRequestOnConn(h *Host, b *ConnBinding, want string) {
 	f.t.Helper()
 	if got := sendAndRelease(f.acquireLease(h, b), "/"); got != want {
 		f.t.Errorf("a request went on connection %s, want %s", got, want)
@@ -256,7 +256,7 @@ func (f *fakeNode) wantRequestOnConn(h *Host, b *Binding, want string) {
 // wantConnections verifies the state of every connection that the pods have
 // seen, which is "open" or a description of how it ended. It also verifies the
 // counts of open connections.
-func (f *fakeNode) wantConnections(h *Host, want ...string) {
+func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
 	f.t.Helper()
 	synctest.Wait()
 	f.mu.Lock()
@@ -276,8 +276,8 @@ func (f *fakeNode) wantConnections(h *Host, want ...string) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.h2Pool == nil && int64(h.openConns) != open {
-		f.t.Errorf("%d connections are open, and the pool knows of %d", open, h.openConns)
+	if h.h2Pool == nil && int64(h.openHTTP1ConnCount) != open {
+		f.t.Errorf("%d connections are open, and the pool knows of %d", open, h.openHTTP1ConnCount)
 	}
 }
 

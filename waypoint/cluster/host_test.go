@@ -27,7 +27,7 @@ func TestConnectionsAreReused(t *testing.T) {
 			}
 			for i, fresh := range []bool{true, false, false} {
 				l := f.acquireLease(h, nil)
-				if l.Fresh != fresh || l.Host != h || l.Link.ID != 1 || l.Link.LocalText != internalClientAddress ||
+				if l.IsNewConn != fresh || l.Host != h || l.Link.ID != 1 || l.Link.LocalText != internalClientAddress ||
 					l.Link.TLS != nil || !l.DialGeneration().isCurrent() {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.Link)
 				}
@@ -37,12 +37,12 @@ func TestConnectionsAreReused(t *testing.T) {
 				sendAndRelease(l, "/")
 				time.Sleep(time.Second)
 			}
-			f.wantConnections(h, "open")
+			f.checkConnectionStates(h, "open")
 			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
-				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConns() != 1 {
+				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConnCount() != 1 {
 				f.t.Errorf("connected at %v, %d times, over %d connections", h.LastConnected(),
 					h.Stats.ConnectTotal.Load(),
-					f.manager.TunnelConns())
+					f.manager.TunnelConnCount())
 			}
 		})
 }
@@ -52,18 +52,18 @@ func TestConnectionsAreReused(t *testing.T) {
 // endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
-		for _, l := range []*Lease{f.acquireLease(h, nil), f.acquireLease(h, nil), f.acquireLease(h, nil)} {
+		for _, l := range []*StreamLease{f.acquireLease(h, nil), f.acquireLease(h, nil), f.acquireLease(h, nil)} {
 			sendAndRelease(l, "/")
 		}
-		f.wantRequestOnConn(h, nil, "3")
+		f.checkRequestOnConn(h, nil, "3")
 		_ = f.tunnels[2].CloseWrite()
 		synctest.Wait()
-		f.wantRequestOnConn(h, nil, "2")
-		f.wantConnections(h, "open", "open", "closed at 0s")
+		f.checkRequestOnConn(h, nil, "2")
+		f.checkConnectionStates(h, "open", "open", "closed at 0s")
 		_ = f.tunnels[0].CloseWrite()
 		time.Sleep(15 * time.Second)
-		f.wantConnections(h, "closed at 10s", "open", "closed at 0s")
-		f.wantRequestOnConn(h, nil, "2")
+		f.checkConnectionStates(h, "closed at 10s", "open", "closed at 0s")
+		f.checkRequestOnConn(h, nil, "2")
 	})
 }
 
@@ -76,7 +76,7 @@ func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
 			f.t.Error(err)
 		}
 		l.Release()
-		f.wantConnections(h, "reset at 0s")
+		f.checkConnectionStates(h, "reset at 0s")
 	})
 }
 
@@ -95,18 +95,18 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	} {
 		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeNode, h *Host) {
 			time.Sleep(time.Second / 2)
-			f.wantRequestOnConn(h, nil, "1")
+			f.checkRequestOnConn(h, nil, "1")
 			time.Sleep(61 * time.Minute)
-			f.wantConnections(h, "closed at "+c.want)
+			f.checkConnectionStates(h, "closed at "+c.want)
 		})
 	}
 	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeNode, h *Host) {
 		for range 4 { // each request restarts the idle timer
-			f.wantRequestOnConn(h, nil, "1")
+			f.checkRequestOnConn(h, nil, "1")
 			time.Sleep(3100 * time.Millisecond)
 		}
 		time.Sleep(time.Minute)
-		f.wantRequestOnConn(h, nil, "2")
+		f.checkRequestOnConn(h, nil, "2")
 	})
 }
 
@@ -122,7 +122,7 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 			}
 		}
 		f.manager.Update(&compiled.Config{})
-		if f.manager.Prune(); len(f.manager.shortIdleClusters) > 0 {
+		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdleClusters) > 0 {
 			f.t.Error("a cluster that has gone is looked at")
 		}
 	})
@@ -139,26 +139,26 @@ func (grownWindowConn) Grown() int64 { return 1 }
 func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		large, usual := f.acquireLease(h, nil), f.acquireLease(h, nil)
-		large.http1.conn = grownWindowConn{large.http1.conn}
+		large.http1Conn.conn = grownWindowConn{large.http1Conn.conn}
 		sendAndRelease(large, "/")
 		sendAndRelease(usual, "/")
 		time.Sleep(time.Minute)
-		f.wantConnections(h, "closed at 20s", "open")
+		f.checkConnectionStates(h, "closed at 20s", "open")
 	})
 }
 
 func TestMaxConnectionDuration(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second}, func(f *fakeNode, h *Host) {
-		f.wantRequestOnConn(h, nil, "1")
+		f.checkRequestOnConn(h, nil, "1")
 		time.Sleep(4 * time.Second)
-		f.wantRequestOnConn(h, nil, "1")
+		f.checkRequestOnConn(h, nil, "1")
 		l := f.acquireLease(h, nil)
-		if l.http1 != nil { // HTTP/1.1 checks the age on Release
+		if l.http1Conn != nil { // HTTP/1.1 checks the age on Release
 			time.Sleep(time.Second)
 		}
 		sendAndRelease(l, "/")
 		time.Sleep(2 * time.Second)
-		f.wantRequestOnConn(h, nil, "2")
+		f.checkRequestOnConn(h, nil, "2")
 	})
 }
 
@@ -183,24 +183,24 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 				busy := f.acquireLease(h, nil)
-				f.wantRequestOnConn(h, nil, "2")
+				f.checkRequestOnConn(h, nil, "2")
 				f.pushConfig(c.change)
-				if got := sendAndRelease(busy, "/"); got != "1" || !busy.DialGeneration().AllowsLongLived() {
+				if got := sendAndRelease(busy, "/"); got != "1" || !busy.DialGeneration().AllowsLongLivedStreams() {
 					f.t.Errorf("the request that was under way: %s", got)
 				}
 				if c.kept {
-					f.wantConnections(h, "open", "open")
+					f.checkConnectionStates(h, "open", "open")
 					return
 				}
-				f.wantConnections(h, "closed at 0s", "closed at 0s")
-				f.wantRequestOnConn(h, nil, "3")
+				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
+				f.checkRequestOnConn(h, nil, "3")
 				f.pushConfig(func(*compiled.Cluster) {})
-				f.wantRequestOnConn(h, nil, "3")
+				f.checkRequestOnConn(h, nil, "3")
 			})
 			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
-				f.wantRequestOnConn(h, nil, "1")
+				f.checkRequestOnConn(h, nil, "1")
 				f.pushConfig(c.change)
-				f.wantRequestOnConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
+				f.checkRequestOnConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
 				time.Sleep(time.Minute)
 				if n := h.Stats.ConnectActive.Load(); n != 1 {
 					f.t.Errorf("%d connections of HTTP/2", n)
@@ -221,7 +221,7 @@ func TestDialSettingsChangeDuringDial(t *testing.T) {
 				c.Endpoints[0].Hops[1].Connect.Authority = "new:80"
 			})
 		})
-		f.wantRequestOnConn(h, nil, "2")
+		f.checkRequestOnConn(h, nil, "2")
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if to := f.tunnels[1].request.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
@@ -279,15 +279,15 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.AllowsLongLived() != c.holds || !now.DialGeneration().AllowsLongLived() ||
+				if gen.AllowsLongLivedStreams() != c.holds || !now.DialGeneration().AllowsLongLivedStreams() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
-						gen.AllowsLongLived(), old.closed)
+						gen.AllowsLongLivedStreams(), old.closed)
 				}
 			})
 		}
 	}
-	if !(DialGeneration{}).AllowsLongLived() {
+	if !(DialGeneration{}).AllowsLongLivedStreams() {
 		t.Error("what has no connection yet has to end")
 	}
 }
@@ -304,7 +304,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			f.manager.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
 			})
-			if f.manager.Prune(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
+			if f.manager.PruneRemovedClusters(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
 				f.t.Errorf("clusters %v", f.manager.All())
 			}
 		},
@@ -312,11 +312,11 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 				busy := f.acquireLease(h, nil)
-				f.wantRequestOnConn(h, nil, "2")
+				f.checkRequestOnConn(h, nil, "2")
 				remove(f)
-				f.wantConnections(h, "open", "closed at 0s")
+				f.checkConnectionStates(h, "open", "closed at 0s")
 				sendAndRelease(busy, "/")
-				f.wantConnections(h, "closed at 0s", "closed at 0s")
+				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
 				if f.cluster.hosts[h.Key] != nil {
 					f.t.Error("it is remembered")
 				}
@@ -325,7 +325,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 	}
 	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
 		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
-		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil || f.manager.TunnelConns() != 0 {
+		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil || f.manager.TunnelConnCount() != 0 {
 			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
 		}
 	})
@@ -383,20 +383,20 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // with a Binding is closed when maxIdleBoundConns or max_connections is
 // reached.
 func TestOldestBoundConnectionIsEvicted(t *testing.T) {
-	name := func(i int) *Binding { return &Binding{ServerName: fmt.Sprint(i)} }
+	name := func(i int) *ConnBinding { return &ConnBinding{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		for i := 1; i <= maxIdleBoundConns+1; i++ {
-			f.wantRequestOnConn(h, name(i), fmt.Sprint(i))
+			f.checkRequestOnConn(h, name(i), fmt.Sprint(i))
 		}
-		f.wantConnections(h, append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleBoundConns)...)...)
-		f.wantRequestOnConn(h, name(2), "2")
+		f.checkConnectionStates(h, append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleBoundConns)...)...)
+		f.checkRequestOnConn(h, name(2), "2")
 	})
 	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
 		func(f *fakeNode, h *Host) {
-			f.wantRequestOnConn(h, name(1), "1")
+			f.checkRequestOnConn(h, name(1), "1")
 			busy := f.acquireLease(h, name(2))
-			f.wantConnections(h, "closed at 0s", "open")
-			if _, err := h.Acquire(context.Background(), message.HTTP11, name(3)); !errors.Is(err, ErrOverflow) {
+			f.checkConnectionStates(h, "closed at 0s", "open")
+			if _, err := h.Acquire(context.Background(), message.HTTP11, name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("when the only one is busy: %v", err)
 			}
 			busy.Release()
@@ -406,9 +406,9 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 			go sendAndRelease(f.acquireLease(h, name(i)), "/slow")
 			synctest.Wait()
 		}
-		f.wantRequestOnConn(h, name(100), "100")
-		f.wantRequestOnConn(h, name(100), "100")
-		f.wantRequestOnConn(h, name(101), "101") // evicts the only idle connection
+		f.checkRequestOnConn(h, name(100), "100")
+		f.checkRequestOnConn(h, name(100), "100")
+		f.checkRequestOnConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if n := h.Stats.ConnectActive.Load(); n != maxIdleBoundConns || f.tunnels[99].endReason == "" {

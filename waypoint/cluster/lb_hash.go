@@ -14,14 +14,14 @@ import (
 // implementations match Envoy's exactly, so that both proxies send a request to
 // the same endpoint. attempt is 0 at first, and higher when the caller has
 // rejected earlier results.
-type hashTable interface {
+type consistentHashTable interface {
 	hostFor(hash uint64, attempt int) *Host
 }
 
 // A hostShare is the fraction of a hashTable that belongs to one host. The
 // fractions of all hosts sum to 1. A host is hashed by its address as Envoy
 // prints it.
-type hostShare struct {
+type hostHashFraction struct {
 	host     *Host
 	fraction float64
 }
@@ -42,7 +42,7 @@ type ringEntry struct {
 // newHashRing builds a ring of at least size entries, divided among the hosts
 // by their shares. The ring is enlarged as needed to give the smallest share a
 // whole number of entries.
-func newHashRing(shares []hostShare, size uint64) hashRing {
+func newHashRing(shares []hostHashFraction, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {
 		minFraction = min(minFraction, s.fraction)
@@ -83,7 +83,7 @@ const (
 	maxMaglevSize     = 5000011
 )
 
-func newMaglevTable(shares []hostShare, size uint64) maglevTable {
+func newMaglevTable(shares []hostHashFraction, size uint64) maglevTable {
 	if len(shares) == 0 {
 		return nil
 	}

@@ -115,7 +115,7 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 		if stuck > 4 { // six adjacent entries may share a host
 			t.Errorf("%s: %d of 200 second attempts went to the same host", name, stuck)
 		}
-		if s := pickShares(t, c, 400); len(s) != 4 {
+		if s := pickFractionsByHost(t, c, 400); len(s) != 4 {
 			t.Errorf("%s: without a hash only %v", name, s)
 		}
 	}
@@ -127,7 +127,7 @@ func TestHashRingLookup(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
 	})
-	r, ok := c.snapshot.Load().levels[0].hashTable().(hashRing)
+	r, ok := c.snapshot.Load().priorityLevels[0].hashTable().(hashRing)
 	if !ok || len(r) != 4 {
 		t.Fatalf("a ring of %d points, want 4", len(r))
 	}
@@ -165,7 +165,7 @@ func TestLocalityWeights(t *testing.T) {
 		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
 			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
-		s := pickShares(t, c, 12000)
+		s := pickFractionsByHost(t, c, 12000)
 		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
 			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
 		}
@@ -174,14 +174,14 @@ func TestLocalityWeights(t *testing.T) {
 	lb := compiled.LBConfig{Policy: compiled.Random, LocalityWeighted: true}
 	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
-	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
+	if s := pickFractionsByHost(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
 		t.Errorf("half of b is down: %v", s)
 	}
 	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})
-	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
+	if s := pickFractionsByHost(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
 		t.Errorf("no weights: %v", s)
 	}
 }

@@ -11,7 +11,7 @@ import (
 // maxCandidates limits how many hosts a weighted pick compares, so that its
 // cost does not grow with the cluster. With this many, sampling changes a
 // host's expected traffic by only a few percent of its value.
-const maxCandidates = 32
+const maxWeightedPickCandidates = 32
 
 // pickLeastRequest picks a host for LEAST_REQUEST. turn counts the cluster's
 // picks.
@@ -29,7 +29,7 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 	}
 	best := g.pickRandom()
 	for range max(lb.ChoiceCount, 2) - 1 {
-		if h := g.pickRandom(); h.Active() < best.Active() {
+		if h := g.pickRandom(); h.InFlight() < best.InFlight() {
 			best = h
 		}
 	}
@@ -39,12 +39,12 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 // pickByEffectiveWeight picks a host in proportion to its weight, reduced by
 // its active requests and by slow start. slowStart may be nil.
 func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
-	var candidates [maxCandidates]*Host
-	var upTo [maxCandidates]float64
-	n, sum := min(len(g.hosts), maxCandidates), 0.0
+	var candidates [maxWeightedPickCandidates]*Host
+	var upTo [maxWeightedPickCandidates]float64
+	n, sum := min(len(g.hosts), maxWeightedPickCandidates), 0.0
 	for i := range n {
 		h, weight := g.hosts[i], 1.0
-		if len(g.hosts) > maxCandidates {
+		if len(g.hosts) > maxWeightedPickCandidates {
 			h = g.pickRandom() // the draw already applies the weight
 		} else {
 			weight = float64(max(h.Endpoint().Weight, 1))
@@ -52,7 +52,7 @@ func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint
 		if slowStart != nil {
 			weight *= h.slowStartFactor(slowStart)
 		}
-		sum += weight / float64(h.Active()+1)
+		sum += weight / float64(h.InFlight()+1)
 		candidates[i], upTo[i] = h, sum
 	}
 	// Multiples of the golden ratio cover [0, 1) evenly. Even a short run of

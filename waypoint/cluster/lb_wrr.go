@@ -15,7 +15,7 @@ import (
 
 // hostLoad holds the weight derived from a host's ORCA load reports. Times are
 // in Unix nanoseconds, and 0 means never.
-type hostLoad struct {
+type hostLoadWeight struct {
 	weight        atomic.Uint32
 	firstReportAt atomic.Int64 // start of the current series of reports
 	lastReportAt  atomic.Int64
@@ -36,9 +36,9 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	}
 	if w := weightFromReport(r, cfg); err == nil && w > 0 {
 		now := time.Now().UnixNano()
-		h.load.weight.Store(w)
-		h.load.lastReportAt.Store(now)
-		h.load.firstReportAt.CompareAndSwap(0, now)
+		h.reportedLoad.weight.Store(w)
+		h.reportedLoad.lastReportAt.Store(now)
+		h.reportedLoad.firstReportAt.CompareAndSwap(0, now)
 	}
 	return true
 }
@@ -62,7 +62,7 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 
 // validWeight returns the host's reported weight. It returns false if the host
 // is still in its blackout period or its last report has expired.
-func (r *hostLoad) validWeight(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
+func (r *hostLoadWeight) validWeight(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
@@ -116,7 +116,7 @@ func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
-		if w, ok := h.load.validWeight(now, cfg); ok {
+		if w, ok := h.reportedLoad.validWeight(now, cfg); ok {
 			all[i] = w
 			known = append(known, w)
 		}

@@ -65,7 +65,7 @@ func TestLoadReportFormats(t *testing.T) {
 		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
 			t.Errorf("%s: %s: not seen", c.name, c.value)
 		}
-		if got := h.load.weight.Load(); got != c.want {
+		if got := h.reportedLoad.weight.Load(); got != c.want {
 			t.Errorf("%s: %s: weight %d, want %d", c.name, c.value, got, c.want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestPicksFollowLoadReports(t *testing.T) {
 		c := m.Get("c")
 		shares := func(when string, want ...float64) {
 			t.Helper()
-			got := pickShares(t, c, 20000)
+			got := pickFractionsByHost(t, c, 20000)
 			for i, h := range c.Hosts() {
 				if s := got[h.Key]; s < want[i]-0.002 || s > want[i]+0.002 {
 					t.Errorf("%s: host %d gets %.4f, want %.4f", when, i, s, want[i])

@@ -50,26 +50,26 @@ var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoint
 // MaxRepicks is the number of times that a request should pick another host
 // after [ErrHostUnreachable]. If half of the endpoints are unreachable, one
 // request in a thousand reaches this limit.
-const MaxRepicks = 10
+const MaxHostRepicks = 10
 
 // livenessState holds the liveness check's state for one host.
 type livenessState struct {
-	state   atomic.Int32
-	avoided atomic.Bool // changed while holding Cluster.mu
+	liveness    atomic.Int32
+	avoidedByLB atomic.Bool // changed while holding Cluster.mu
 
 	dials            dialTracker
-	connectSucceeded atomic.Bool     // a dial succeeded since the last tick
-	observation      hostObservation // used only by the liveness check
+	connectSucceeded atomic.Bool         // a dial succeeded since the last tick
+	observation      livenessObservation // used only by the liveness check
 	// probe is used only by the liveness check, except for its atomic fields.
-	probe hostProbe
+	probe recoveryProbe
 }
 
 // Liveness returns the host's current liveness state.
-func (h *Host) Liveness() Liveness { return Liveness(h.liveness.state.Load()) }
+func (h *Host) Liveness() Liveness { return Liveness(h.liveness.liveness.Load()) }
 
 // Avoided reports whether the load balancer skips the host because it is
 // unreachable or unresponsive.
-func (h *Host) Avoided() bool { return h.liveness.avoided.Load() }
+func (h *Host) IsAvoidedByLB() bool { return h.liveness.avoidedByLB.Load() }
 
 // MarkAlive records that the host sent a response or a reset, which shows the
 // liveness check that it is alive.
@@ -77,7 +77,7 @@ func (h *Host) MarkAlive() { h.requestsAtLastResponse.Store(h.Stats.RequestsTota
 
 // shouldSkipDial reports whether the host is unreachable and avoided, so that a
 // request should pick another host instead of waiting for a connection.
-func (h *Host) shouldSkipDial() bool { return h.Avoided() && h.Liveness() == Unreachable }
+func (h *Host) shouldSkipDial() bool { return h.IsAvoidedByLB() && h.Liveness() == Unreachable }
 
 // A livenessChange is a new liveness state that a tick has determined for a
 // host.
@@ -96,7 +96,7 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	c.mu.Lock()
 	for _, h := range changes {
 		was := h.Liveness()
-		h.liveness.state.Store(int32(h.newState))
+		h.liveness.liveness.Store(int32(h.newState))
 		if h.newState == Responsive {
 			h.MarkAlive() // earlier requests are no longer evidence
 			recovered = true
@@ -143,8 +143,8 @@ func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) 
 		if avoid {
 			allowed--
 		}
-		if h.Avoided() != avoid {
-			h.liveness.avoided.Store(avoid)
+		if h.IsAvoidedByLB() != avoid {
+			h.liveness.avoidedByLB.Store(avoid)
 		}
 	}
 }
@@ -160,8 +160,8 @@ type dialTracker struct {
 // A dialAttempt is one connection attempt in a dialTracker.
 type dialAttempt struct {
 	cancel   func()
-	ticks    int // liveness ticks since it started
-	redialed bool
+	ageTicks int // liveness ticks since it started
+	isRedial bool
 	// cancelCause is ErrHostUnreachable or errTunnelStalled if the liveness
 	// check canceled the attempt, and nil otherwise.
 	cancelCause error
@@ -171,8 +171,8 @@ type dialAttempt struct {
 // connection. Another connection may work.
 var errTunnelStalled = errors.New("tunnel connection is stalled")
 
-func (l *dialTracker) begin(cancel func(), redialed bool) *dialAttempt {
-	c := &dialAttempt{cancel: cancel, redialed: redialed}
+func (l *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
+	c := &dialAttempt{cancel: cancel, isRedial: redialed}
 	l.mu.Lock()
 	l.attempts = append(l.attempts, c)
 	l.mu.Unlock()
@@ -181,7 +181,7 @@ func (l *dialTracker) begin(cancel func(), redialed bool) *dialAttempt {
 
 // end removes the attempt c and returns the cause of its cancellation, if any.
 // timedOut indicates that the attempt failed without a response.
-func (l *dialTracker) end(c *dialAttempt, timedOut bool) (canceled error) {
+func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attempts = slices.DeleteFunc(l.attempts, func(e *dialAttempt) bool { return e == c })
@@ -192,13 +192,13 @@ func (l *dialTracker) end(c *dialAttempt, timedOut bool) (canceled error) {
 // tick ages the pending attempts by one liveness tick. It reports whether any
 // attempt has been pending for more than graceTicks, or has failed without a
 // response since the last tick.
-func (l *dialTracker) tick(graceTicks int) (unreachable bool) {
+func (l *dialTracker) ageAttempts(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	unreachable, l.timedOut = l.timedOut, false
 	for _, c := range l.attempts {
-		c.ticks++
-		unreachable = unreachable || c.ticks > graceTicks
+		c.ageTicks++
+		unreachable = unreachable || c.ageTicks > graceTicks
 	}
 	return unreachable
 }
@@ -210,7 +210,7 @@ func (l *dialTracker) cancelAll(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.attempts {
-		if c.cancelCause == nil && (!errors.Is(cause, errTunnelStalled) || !c.redialed) {
+		if c.cancelCause == nil && (!errors.Is(cause, errTunnelStalled) || !c.isRedial) {
 			c.cancelCause = cause
 			c.cancel()
 		}
@@ -250,7 +250,7 @@ func (r *livenessLog) logChange(h *Host, s Liveness) {
 	switch {
 	case s == Responsive:
 		r.manager.opts.Logger.Info("endpoint is responding again", args...)
-	case h.Avoided():
+	case h.IsAvoidedByLB():
 		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:

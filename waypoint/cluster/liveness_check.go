@@ -29,13 +29,13 @@ import (
 //     that requests are distributed at random. It is not used with hashing
 //     policies, where one client's requests may all be slow.
 const (
-	livenessTick   = 250 * time.Millisecond
-	ticksPerSecond = int(time.Second / livenessTick)
-	ticksPerMinute = 60 * ticksPerSecond
+	livenessTickInterval = 250 * time.Millisecond
+	ticksPerSecond       = int(time.Second / livenessTickInterval)
+	ticksPerMinute       = 60 * ticksPerSecond
 
 	// logFalsePositiveRate is the natural logarithm of the accepted
 	// probability, per tick, that a healthy host is marked as unresponsive.
-	logFalsePositiveRate = -14
+	lnFalsePositiveRate = -14
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
 	maxResponseGraceTicks = 5 * ticksPerSecond
@@ -54,20 +54,20 @@ type livenessChecker struct {
 
 // watchLiveness registers c with the liveness check, which then visits it until
 // it is idle and all its hosts are responsive.
-func (c *Cluster) watchLiveness() {
-	if c.livenessWatched.Load() { // fast path for nearly all requests
+func (c *Cluster) startLivenessCheck() {
+	if c.inLivenessCheck.Load() { // fast path for nearly all requests
 		return
 	}
-	r := &c.manager.checker
+	r := &c.manager.livenessChecker
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.livenessWatched.Swap(true) {
+	if c.inLivenessCheck.Swap(true) {
 		return
 	}
 	r.clusters = append(r.clusters, c)
 	if !r.running {
 		r.running = true
-		time.AfterFunc(livenessTick, c.manager.checkLiveness)
+		time.AfterFunc(livenessTickInterval, c.manager.checkLiveness)
 	}
 }
 
@@ -75,7 +75,7 @@ func (m *Manager) checkLiveness() {
 	if m.ctx.Err() != nil { // closed; do not schedule another tick
 		return
 	}
-	r := &m.checker
+	r := &m.livenessChecker
 	r.mu.Lock()
 	all := r.clusters
 	r.clusters = nil
@@ -88,11 +88,11 @@ func (m *Manager) checkLiveness() {
 			busy = append(busy, c)
 			continue
 		}
-		c.livenessWatched.Store(false)
+		c.inLivenessCheck.Store(false)
 		// A request may have started since the check above. Any later request
 		// sees that livenessWatched is false.
 		if c.isBusy() {
-			c.watchLiveness()
+			c.startLivenessCheck()
 		}
 	}
 
@@ -100,7 +100,7 @@ func (m *Manager) checkLiveness() {
 	defer r.mu.Unlock()
 	r.clusters = append(busy, r.clusters...)
 	if r.running = len(r.clusters) > 0; r.running {
-		time.AfterFunc(livenessTick, m.checkLiveness)
+		time.AfterFunc(livenessTickInterval, m.checkLiveness)
 	}
 }
 
@@ -110,31 +110,31 @@ func (c *Cluster) isBusy() bool { return c.Stats.RequestsActive.Load() > 0 || c.
 
 // requestCounts holds the number of requests that were started and the number
 // that received a response.
-type requestCounts struct{ started, responded uint64 }
+type requestCounts struct{ startedRequests, respondedRequests uint64 }
 
 func (f requestCounts) sub(g requestCounts) requestCounts {
-	return requestCounts{f.started - g.started, f.responded - g.responded}
+	return requestCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
 // A hostObservation holds the data that earlier liveness ticks collected about
 // a host. Each tick compares the host's counters with it.
-type hostObservation struct {
+type livenessObservation struct {
 	requestCounts                                     // at the last tick
-	active                 int64                      // requests in flight at the last tick
-	startedHistory         [ticksPerSecond + 1]uint64 // started count per tick, latest first
+	activeRequests         int64                      // requests in flight at the last tick
+	startedRequestsByTick  [ticksPerSecond + 1]uint64 // started count per tick, latest first
 	initialized            bool                       // at least one tick has run
 	requestsAtLastResponse uint64                     // the Host's value at the last tick
 	justResponded          bool                       // responded between the last two ticks
 	ticksSinceResponse     int
 	// graceTicks is the minimum ticksSinceResponse before the host can be
 	// marked as unresponsive. Zero means the default of one second.
-	graceTicks int
-	baseline   struct { // counters one tick before the last response
+	responseGraceTicks       int
+	countsBeforeLastResponse struct { // counters one tick before the last response
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	tunnelsStalled bool // its tunnel connections ignore PINGs
-	quietTicks     int  // ticks with requests but no response
+	tunnelsStalled       bool // its tunnel connections ignore PINGs
+	ticksWithoutResponse int  // ticks with requests but no response
 	// nextPingTick is the value of quietTicks after which a PING is sent or its
 	// result is checked.
 	nextPingTick int
@@ -153,25 +153,25 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	for _, h := range v.hosts {
 		e := &h.liveness.observation
 		atLastResponse := h.requestsAtLastResponse.Load()
-		now := requestCounts{responded: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
-		now.started = h.Stats.RequestsTotal.Load() // load last, so that started >= responded
+		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
+		now.startedRequests = h.Stats.RequestsTotal.Load() // load last, so that started >= responded
 		e.ticksSinceResponse++
 		if e.justResponded = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.justResponded {
 			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
-			e.baseline.own, e.baseline.all = e.requestCounts, was.requestCounts
-			e.baseline.activeElsewhere = was.active - e.active
+			e.countsBeforeLastResponse.own, e.countsBeforeLastResponse.all = e.requestCounts, was.requestCounts
+			e.countsBeforeLastResponse.activeElsewhere = was.active - e.activeRequests
 		}
 		more := now.sub(e.requestCounts)
-		c.livenessTotals.started += more.started
-		c.livenessTotals.responded += more.responded
-		e.requestCounts, e.active = now, h.Active()
-		active += e.active
-		copy(e.startedHistory[1:], e.startedHistory[:])
-		e.startedHistory[0] = now.started
+		c.livenessTotals.startedRequests += more.startedRequests
+		c.livenessTotals.respondedRequests += more.respondedRequests
+		e.requestCounts, e.activeRequests = now, h.InFlight()
+		active += e.activeRequests
+		copy(e.startedRequestsByTick[1:], e.startedRequestsByTick[:])
+		e.startedRequestsByTick[0] = now.startedRequests
 	}
 	c.livenessTotals.active = active
 	if c.livenessTotals.ticks++; c.livenessTotals.ticks%ticksPerMinute == 0 {
-		c.decayGrace(v)
+		c.halveGracePeriods(v)
 	}
 	var changes []livenessChange
 	for _, h := range v.hosts {
@@ -194,12 +194,12 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 
 // decayGrace halves the grace periods that slow responses and slow dials have
 // earned. It is called once a minute.
-func (c *Cluster) decayGrace(v *clusterSnapshot) {
+func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 	if n := c.dialGraceTicks.Load(); n > 0 {
 		c.dialGraceTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.observation.graceTicks /= 2
+		h.liveness.observation.responseGraceTicks /= 2
 	}
 }
 
@@ -208,13 +208,13 @@ func (c *Cluster) decayGrace(v *clusterSnapshot) {
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
 	dialGrace := max(int(c.dialGraceTicks.Load()), ticksPerSecond)
-	s.observation.tunnelsStalled = c.checkTunnels(h)
-	unreachable := s.dials.tick(dialGrace) || s.observation.tunnelsStalled
+	s.observation.tunnelsStalled = c.pingTunnelConns(h)
+	unreachable := s.dials.ageAttempts(dialGrace) || s.observation.tunnelsStalled
 	connected := s.connectSucceeded.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
 		return s.probe.stateAfterConnect
-	case was == Unreachable && s.observation.justResponded && s.probe.blockedByLimit.Load():
+	case was == Unreachable && s.observation.justResponded && s.probe.blockedByConnLimit.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -225,7 +225,7 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 		return Unreachable
 	case was == Unresponsive && s.observation.justResponded:
 		// The host may always be this slow.
-		s.observation.graceTicks = min(max(2*s.observation.graceTicks, 2*ticksPerSecond), maxResponseGraceTicks)
+		s.observation.responseGraceTicks = min(max(2*s.observation.responseGraceTicks, 2*ticksPerSecond), maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
 		s.probe.tick(h)
@@ -241,36 +241,36 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 // last response, and this is too unlikely to be a coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.observation
-	old := e.startedHistory[ticksPerSecond] // only requests at least a second old
-	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.graceTicks {
+	old := e.startedRequestsByTick[ticksPerSecond] // only requests at least a second old
+	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.responseGraceTicks {
 		return false
 	}
-	all, own := c.livenessTotals.sub(e.baseline.all), e.requestCounts.sub(e.baseline.own)
-	others := float64(all.started - own.started + uint64(max(e.baseline.activeElsewhere, 0)))
-	waiting := max(others-float64(all.responded-own.responded), 0)
-	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < logFalsePositiveRate
+	all, own := c.livenessTotals.sub(e.countsBeforeLastResponse.all), e.requestCounts.sub(e.countsBeforeLastResponse.own)
+	others := float64(all.startedRequests - own.startedRequests + uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
+	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
+	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
 }
 
 // checkTunnels sends PINGs on the connections that carry the tunnels of h while
 // requests are waiting for a response. It reports whether all of these
 // connections are stalled. The interval between PINGs grows to a minute,
 // because sessions and streams may legitimately be idle for hours.
-func (c *Cluster) checkTunnels(h *Host) (stalled bool) {
+func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	e := &h.liveness.observation
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
-	if e.startedHistory[1] <= e.requestsAtLastResponse {
-		e.quietTicks, e.nextPingTick, e.pingSent = 0, 0, false
+	if e.startedRequestsByTick[1] <= e.requestsAtLastResponse {
+		e.ticksWithoutResponse, e.nextPingTick, e.pingSent = 0, 0, false
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.quietTicks++; e.quietTicks <= e.nextPingTick || len(hops) == 0 || hops[len(hops)-1].Connect == nil {
+	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingTick || len(hops) == 0 || hops[len(hops)-1].Connect == nil {
 		return false
 	}
 	if e.pingSent = !e.pingSent; e.pingSent {
-		e.nextPingTick = e.quietTicks + ticksPerSecond
-		return c.manager.tunnelPool.pingGroup(hopsKey(hops[:len(hops)-1]))
+		e.nextPingTick = e.ticksWithoutResponse + ticksPerSecond
+		return c.manager.tunnelPool.pingGroup(poolKeyForHops(hops[:len(hops)-1]))
 	}
-	e.nextPingTick = e.quietTicks + min(max(2*e.quietTicks, 5*ticksPerSecond), ticksPerMinute)
-	return c.manager.tunnelPool.isGroupStalled(hopsKey(hops[:len(hops)-1]))
+	e.nextPingTick = e.ticksWithoutResponse + min(max(2*e.ticksWithoutResponse, 5*ticksPerSecond), ticksPerMinute)
+	return c.manager.tunnelPool.isGroupStalled(poolKeyForHops(hops[:len(hops)-1]))
 }

@@ -22,12 +22,12 @@ import (
 // clients that send requests continuously. They run on a fake clock.
 
 // A podMode is the behavior of a fake endpoint.
-type podMode int32
+type fakePodBehavior int32
 
 const (
-	podHealthy podMode = iota
-	podDead            // SYNs get no response
-	podFrozen          // accepts connections but never responds
+	podHealthy fakePodBehavior = iota
+	podDead                    // SYNs get no response
+	podFrozen                  // accepts connections but never responds
 )
 
 // fakePods is a dialer for in-memory endpoints whose behavior the test
@@ -38,7 +38,7 @@ type fakePods struct {
 	responseDelay func(path string) time.Duration // nil means one millisecond
 }
 
-func (p *fakePods) setMode(h *Host, m podMode) { p.modes[h.Key].Store(int32(m)) }
+func (p *fakePods) setMode(h *Host, m fakePodBehavior) { p.modes[h.Key].Store(int32(m)) }
 
 func (p *fakePods) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	p.dialCounts[address].Add(1)
@@ -82,7 +82,7 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 		p := &fakePods{modes: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
 			p.modes[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
@@ -163,7 +163,7 @@ func generateLoad(c *Cluster, duration, every time.Duration, path string) (serve
 // Such an endpoint is probed only occasionally, and is used again within ten
 // seconds after it recovers.
 func TestDownEndpointsAreAvoided(t *testing.T) {
-	for name, modes := range map[string][]podMode{
+	for name, modes := range map[string][]fakePodBehavior{
 		"a dead node": {podDead}, "two dead nodes": {podDead, podDead}, "a process that hangs": {podFrozen},
 		"two that hang": {podFrozen, podFrozen}, "one of each": {podDead, podFrozen},
 	} {
@@ -178,9 +178,9 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
 				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
 				for i, h := range hosts {
-					if want := map[podMode]Liveness{podDead: Unreachable,
-						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.Avoided() {
-						t.Errorf("%s: %v, avoided %v, want: %v", h.Key, h.Liveness(), h.Avoided(), want)
+					if want := map[fakePodBehavior]Liveness{podDead: Unreachable,
+						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsAvoidedByLB() {
+						t.Errorf("%s: %v, avoided %v, want: %v", h.Key, h.Liveness(), h.IsAvoidedByLB(), want)
 					}
 					p.dialCounts[h.Key].Store(0)
 				}
@@ -272,14 +272,14 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 		}
 		go generateLoad(c, 5*time.Second, 100*time.Millisecond, "/")
 		time.Sleep(5 * time.Second)
-		for key, part := range pickShares(t, c, 4000) {
+		for key, part := range pickFractionsByHost(t, c, 4000) {
 			if !approxEqual(part, 0.25) {
 				t.Errorf("%s gets %.2f", key, part)
 			}
 		}
 		for _, h := range c.Hosts() {
-			if h.Liveness() != Unreachable || h.Avoided() {
-				t.Errorf("%s: %v, avoided: %v", h.Key, h.Liveness(), h.Avoided())
+			if h.Liveness() != Unreachable || h.IsAvoidedByLB() {
+				t.Errorf("%s: %v, avoided: %v", h.Key, h.Liveness(), h.IsAvoidedByLB())
 			}
 		}
 	})
@@ -301,7 +301,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 			p.setMode(h, podHealthy)
 		}
 		time.Sleep(2 * time.Second)
-		if got := pickShares(t, c, 1000); len(got) != 4 {
+		if got := pickFractionsByHost(t, c, 1000); len(got) != 4 {
 			t.Errorf("after two seconds requests go to %v", got)
 		}
 	})
@@ -329,11 +329,11 @@ func TestConfigLimitsAvoidedHosts(t *testing.T) {
 				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
 				avoided := 0
 				for _, h := range c.Hosts() {
-					if h.Avoided() {
+					if h.IsAvoidedByLB() {
 						avoided++
 					}
 				}
-				if got := pickShares(t, c, 1000); avoided != tt.want || len(got) != 4-tt.want {
+				if got := pickFractionsByHost(t, c, 1000); avoided != tt.want || len(got) != 4-tt.want {
 					t.Errorf("%d are avoided, want %d; requests go to %v", avoided, tt.want, got)
 				}
 			})

@@ -51,19 +51,19 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts       Options
-	tunnelPool *Pool // HBONE connections, keyed by hopsKey
+	tunnelPool *HTTP2Pool // HBONE connections, keyed by hopsKey
 
-	mu                sync.Mutex
-	lastLinkID        atomic.Uint64                // counts connections to endpoints
-	configured        map[string]*compiled.Cluster // clusters of the last Update
-	clusters          atomic.Pointer[map[string]*Cluster]
-	shortIdleClusters map[*Cluster]bool // swept every fastSweepInterval
-	ctx               context.Context   // for background work; canceled by Close
-	cancel            context.CancelFunc
+	mu                 sync.Mutex
+	lastLinkID         atomic.Uint64                // counts connections to endpoints
+	configuredClusters map[string]*compiled.Cluster // clusters of the last Update
+	clusters           atomic.Pointer[map[string]*Cluster]
+	shortIdleClusters  map[*Cluster]bool // swept every fastSweepInterval
+	ctx                context.Context   // for background work; canceled by Close
+	cancel             context.CancelFunc
 
-	direct      directClusters
-	checker     livenessChecker
-	livenessLog livenessLog
+	directClusters  directClusters
+	livenessChecker livenessChecker
+	livenessLog     livenessLog
 }
 
 // NewManager returns a Manager with no clusters. Call Close to release its
@@ -96,22 +96,22 @@ func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] 
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
 // TunnelConns returns the number of pooled HBONE connections to endpoints.
-func (m *Manager) TunnelConns() int { return m.tunnelPool.NumConns() }
+func (m *Manager) TunnelConnCount() int { return m.tunnelPool.NumConns() }
 
 // Update applies the clusters of p. Existing clusters get their new
 // configuration and keep their state. Clusters that are missing from p stay
 // until [Manager.Prune], because requests that started with the previous
 // configuration may still need them.
-func (m *Manager) Update(p *compiled.Config) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
+func (m *Manager) Update(p *compiled.Config) { m.UpdateNamedClusters(p, maps.Keys(p.Clusters)) }
 
 // UpdateOnly is like [Manager.Update], but applies only the named clusters. The
 // caller must know that no other cluster has changed since the last update. The
 // cost is proportional to the number of names.
-func (m *Manager) UpdateOnly(p *compiled.Config, names iter.Seq[string]) {
+func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clusters := p.Clusters
-	m.configured = clusters
+	m.configuredClusters = clusters
 	known := *m.clusters.Load()
 	shared := true // known is still visible to readers
 	for name := range names {
@@ -130,7 +130,7 @@ func (m *Manager) UpdateOnly(p *compiled.Config, names iter.Seq[string]) {
 			c = m.newCluster(name)
 			known[name] = c
 		}
-		c.update(cfg)
+		c.applyConfig(cfg)
 		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdleTimeout {
 			m.shortIdleClusters[c] = true
 		} else {
@@ -151,16 +151,16 @@ func (m *Manager) newCluster(name string) *Cluster {
 // Prune removes the clusters that were missing from the last update and closes
 // their idle connections. In-flight requests finish. Call it some time after
 // the new configuration has replaced the previous one.
-func (m *Manager) Prune() {
+func (m *Manager) PruneRemovedClusters() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := *m.clusters.Load()
-	if len(old) == len(m.configured) { // old is a superset, so they are equal
+	if len(old) == len(m.configuredClusters) { // old is a superset, so they are equal
 		return
 	}
-	next := make(map[string]*Cluster, len(m.configured))
+	next := make(map[string]*Cluster, len(m.configuredClusters))
 	for name, c := range old {
-		if m.configured[name] != nil {
+		if m.configuredClusters[name] != nil {
 			next[name] = c
 		}
 	}
@@ -182,7 +182,7 @@ func (m *Manager) Close() {
 	for _, c := range *m.clusters.Load() {
 		c.close()
 	}
-	m.direct.close()
+	m.directClusters.close()
 	m.tunnelPool.close()
 }
 
@@ -207,15 +207,15 @@ func (m *Manager) sweepLoop() {
 			shortIdleList := slices.Collect(maps.Keys(m.shortIdleClusters))
 			m.mu.Unlock()
 			for _, c := range shortIdleList {
-				c.closeIdle(now, fastSweepInterval)
+				c.sweepIdleConns(now, fastSweepInterval)
 			}
 			if n%int(sweepInterval/fastSweepInterval) != 0 {
 				continue
 			}
-			m.direct.sweep(now, sweepInterval)
+			m.directClusters.sweep(now, sweepInterval)
 			for _, c := range m.All() {
 				if d := c.Config().IdleTimeout; d == 0 || d > shortIdleTimeout {
-					c.closeIdle(now, sweepInterval)
+					c.sweepIdleConns(now, sweepInterval)
 				}
 			}
 		}

@@ -28,7 +28,7 @@ const (
 func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	r := &orcav3.OrcaLoadReport{}
 	if v, ok := f.Get(orcaBinaryHeader); ok {
-		return r, parseBinaryLoad(r, v)
+		return r, parseBinaryLoadReport(r, v)
 	}
 	v, ok := f.Get(orcaHeader)
 	if !ok {
@@ -37,16 +37,16 @@ func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	form, text, _ := strings.Cut(v, " ")
 	switch form {
 	case "TEXT":
-		return r, parseTextLoad(r, text)
+		return r, parseTextLoadReport(r, text)
 	case "JSON":
 		return r, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(text), r)
 	case "BIN":
-		return r, parseBinaryLoad(r, text)
+		return r, parseBinaryLoadReport(r, text)
 	}
 	return r, fmt.Errorf("%s: format must be TEXT, JSON or BIN", orcaHeader)
 }
 
-func parseBinaryLoad(r *orcav3.OrcaLoadReport, text string) error {
+func parseBinaryLoadReport(r *orcav3.OrcaLoadReport, text string) error {
 	// gRPC omits the padding.
 	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
 	if err != nil {
@@ -57,7 +57,7 @@ func parseBinaryLoad(r *orcav3.OrcaLoadReport, text string) error {
 
 // parseTextLoad parses a comma-separated list of name=value or name:value pairs
 // into r.
-func parseTextLoad(r *orcav3.OrcaLoadReport, text string) error {
+func parseTextLoadReport(r *orcav3.OrcaLoadReport, text string) error {
 	seen := map[string]bool{}
 	for entry := range strings.SplitSeq(text, ",") {
 		if entry = strings.TrimSpace(entry); entry == "" {

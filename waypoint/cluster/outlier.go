@@ -37,7 +37,7 @@ const (
 )
 
 // OutcomeOf returns the outcome of a response with the given HTTP status.
-func OutcomeOf(status int) Outcome {
+func OutcomeForStatus(status int) Outcome {
 	switch {
 	case status == 502, status == 503, status == 504:
 		return GatewayError
@@ -56,7 +56,7 @@ func (h *Host) ReportResponse(status int) {
 	switch {
 	case cfg == nil:
 	case cfg.ErrorStatuses == nil:
-		h.ReportOutcome(OutcomeOf(status))
+		h.ReportOutcome(OutcomeForStatus(status))
 	case slices.Contains(cfg.ErrorStatuses, status):
 		h.ReportOutcome(ServerError)
 	default:
@@ -68,10 +68,10 @@ func (h *Host) ReportResponse(status int) {
 // host and survives pushes.
 type outlierState struct {
 	// Consecutive failures by kind.
-	serverErrors, gatewayErrors, localFailures atomic.Uint32
-	ejected                                    atomic.Bool
+	consecutiveServerErrors, consecutiveGatewayErrors, consecutiveLocalFailures atomic.Uint32
+	ejected                                                                     atomic.Bool
 	// Per interval, for the failure percentage.
-	responses, connectAttempts outcomeCounts
+	responseCounts, connectAttempts outcomeCounts
 
 	// The remaining fields are guarded by Cluster.mu.
 	ejectionMultiplier int // multiplies the base ejection time
@@ -117,18 +117,18 @@ func (h *Host) ReportOutcome(o Outcome) {
 	}
 	switch o {
 	case Succeeded:
-		resetCounter(&s.serverErrors)
-		resetCounter(&s.gatewayErrors)
+		resetCounter(&s.consecutiveServerErrors)
+		resetCounter(&s.consecutiveGatewayErrors)
 	case ServerError:
-		resetCounter(&s.gatewayErrors)
-		h.recordFailure(&s.serverErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+		resetCounter(&s.consecutiveGatewayErrors)
+		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
 	case GatewayError:
-		h.recordFailure(&s.gatewayErrors, cfg.ConsecutiveGatewayFailure, cfg.EnforceGatewayFailure)
-		h.recordFailure(&s.serverErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+		h.recordFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure, cfg.EnforceGatewayFailure)
+		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
 	case Connected, SessionConnected:
-		resetCounter(&s.localFailures)
+		resetCounter(&s.consecutiveLocalFailures)
 	case ConnectFailed, TimedOut:
-		h.recordFailure(&s.localFailures, cfg.ConsecutiveLocalOriginFailure, cfg.EnforceLocalOrigin)
+		h.recordFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure, cfg.EnforceLocalOrigin)
 	}
 }
 
@@ -143,12 +143,12 @@ func resetCounter(n *atomic.Uint32) {
 // recordFailure increments the consecutive failure counter n. When n reaches
 // limit, it ejects the host with a probability of enforce percent. A limit of 0
 // disables the check.
-func (h *Host) recordFailure(n *atomic.Uint32, limit, enforce uint32) {
+func (h *Host) recordFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 	if limit == 0 || n.Add(1) != limit {
 		return
 	}
 	n.Store(0)
-	if rand.Uint32N(100) < enforce {
+	if rand.Uint32N(100) < enforcePercent {
 		h.cluster.eject(h)
 	}
 }
@@ -160,16 +160,16 @@ func (c *Cluster) eject(h *Host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v := c.snapshot.Load()
-	if c.isMemberLocked(v, h) && c.ejectLocked(v, h, len(c.membersLocked(v))) {
+	if c.containsHostLocked(v, h) && c.ejectLocked(v, h, len(c.outlierHostsLocked(v))) {
 		c.onEjectedLocked(v)
 		c.scheduleOutlierCheckLocked(v.cfg.Outlier)
 	}
 }
 
 // isMemberLocked reports whether h still belongs to the cluster.
-func (c *Cluster) isMemberLocked(v *clusterSnapshot, h *Host) bool {
+func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 	if v.dnsCache != nil {
-		return v.dnsCache.contains(h)
+		return v.dnsCache.containsHost(h)
 	}
 	return c.hosts[h.Key] == h
 }
@@ -177,15 +177,15 @@ func (c *Cluster) isMemberLocked(v *clusterSnapshot, h *Host) bool {
 // membersLocked returns the hosts that outlier detection applies to. The names
 // of a DYNAMIC_DNS cluster are added and removed without a new snapshot, so for
 // such a cluster it also recounts the ejected hosts.
-func (c *Cluster) membersLocked(v *clusterSnapshot) []*Host {
+func (c *Cluster) outlierHostsLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
 	}
 	hosts := v.dnsCache.hosts()
-	c.ejectedCount = 0
+	c.ejectedHostCount = 0
 	for _, h := range hosts {
 		if h.Ejected() {
-			c.ejectedCount++
+			c.ejectedHostCount++
 		}
 	}
 	return hosts
@@ -199,7 +199,7 @@ func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, members int) bool {
 	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {
 		return false
 	}
-	if (c.ejectedCount+1)*100 > int(min(cfg.MaxEjectionPercent, 100))*members {
+	if (c.ejectedHostCount+1)*100 > int(min(cfg.MaxEjectionPercent, 100))*members {
 		c.Stats.EjectionsOverflow.Add(1)
 		return false
 	}
@@ -210,7 +210,7 @@ func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, members int) bool {
 	}
 	s.ejectedUntil = time.Now().Add(min(cfg.BaseEjectionTime*time.Duration(s.ejectionMultiplier), longest))
 	s.ejected.Store(true)
-	c.ejectedCount++
+	c.ejectedHostCount++
 	c.Stats.Ejections.Add(1)
 	return true
 }
@@ -233,9 +233,9 @@ func outlierInterval(cfg *compiled.OutlierDetection) time.Duration {
 // counters.
 func (s *outlierState) uneject() {
 	s.ejected.Store(false)
-	resetCounter(&s.serverErrors)
-	resetCounter(&s.gatewayErrors)
-	resetCounter(&s.localFailures)
+	resetCounter(&s.consecutiveServerErrors)
+	resetCounter(&s.consecutiveGatewayErrors)
+	resetCounter(&s.consecutiveLocalFailures)
 }
 
 // checkOutliers returns hosts to service whose ejection has expired, and ejects
@@ -252,19 +252,19 @@ func (c *Cluster) checkOutliers() {
 		return
 	}
 	now, changed, reschedule := time.Now(), false, false
-	hosts := c.membersLocked(v)
+	hosts := c.outlierHostsLocked(v)
 	for _, h := range hosts {
 		switch s := &h.outlier; {
 		case h.Ejected() && !now.Before(s.ejectedUntil):
 			s.uneject()
-			c.ejectedCount--
+			c.ejectedHostCount--
 			changed = true
 		case !h.Ejected() && s.ejectionMultiplier > 0:
 			s.ejectionMultiplier--
 		}
 	}
 	if cfg.FailurePercentage != nil {
-		reschedule = c.ejectByPercentage(v, hosts, &changed)
+		reschedule = c.ejectByFailurePercentage(v, hosts, &changed)
 	}
 	for _, h := range hosts {
 		reschedule = reschedule || h.Ejected() || h.outlier.ejectionMultiplier > 0
@@ -297,9 +297,9 @@ func (h *Host) countOutcome(o Outcome) {
 	s := &h.outlier
 	switch o {
 	case Succeeded:
-		s.responses.add(false)
+		s.responseCounts.add(false)
 	case ServerError, GatewayError:
-		s.responses.add(true)
+		s.responseCounts.add(true)
 	case Connected, SessionConnected:
 		s.connectAttempts.add(false)
 	case ConnectFailed, TimedOut:
@@ -307,7 +307,7 @@ func (h *Host) countOutcome(o Outcome) {
 	}
 	if c := h.cluster; !c.outlierCheckPending.Load() {
 		c.mu.Lock()
-		if cfg := c.Config().Outlier; cfg != nil && c.isMemberLocked(c.snapshot.Load(), h) {
+		if cfg := c.Config().Outlier; cfg != nil && c.containsHostLocked(c.snapshot.Load(), h) {
 			c.scheduleOutlierCheckLocked(cfg)
 		}
 		c.mu.Unlock()
@@ -317,13 +317,13 @@ func (h *Host) countOutcome(o Outcome) {
 // ejectByPercentage ejects the hosts whose failure percentage in the past
 // interval reached the threshold, and sets *changed if it ejected any. It
 // reports whether the interval had any requests.
-func (c *Cluster) ejectByPercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
+func (c *Cluster) ejectByFailurePercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
-	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responses },
+	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responseCounts },
 		func(o *outlierState) *outcomeCounts { return &o.connectAttempts }
 	for _, kind := range []struct {
-		of      func(*outlierState) *outcomeCounts
-		enforce uint32
+		of             func(*outlierState) *outcomeCounts
+		enforcePercent uint32
 	}{{responses, cfg.Enforce}, {attempts, cfg.EnforceLocal}} {
 		eligibleHosts := uint32(0)
 		var failing []*Host
@@ -345,7 +345,7 @@ func (c *Cluster) ejectByPercentage(v *clusterSnapshot, hosts []*Host, changed *
 			continue
 		}
 		for _, h := range failing {
-			if rand.Uint32N(100) < kind.enforce && c.ejectLocked(v, h, len(hosts)) {
+			if rand.Uint32N(100) < kind.enforcePercent && c.ejectLocked(v, h, len(hosts)) {
 				*changed = true
 			}
 		}

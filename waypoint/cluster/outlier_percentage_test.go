@@ -58,7 +58,7 @@ func TestFailurePercentage(t *testing.T) {
 					t.Errorf("%s: host %d ejected: %v", tt.name, i, h.Ejected())
 				}
 			}
-			if s := pickShares(t, c, 200)[c.Hosts()[0].Key]; (s == 0) != tt.want {
+			if s := pickFractionsByHost(t, c, 200)[c.Hosts()[0].Key]; (s == 0) != tt.want {
 				t.Errorf("%s: picked: %.2f", tt.name, s)
 			}
 			time.Sleep(time.Minute)

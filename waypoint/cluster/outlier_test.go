@@ -83,7 +83,7 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 				if h.Ejected() != tt.want {
 					t.Errorf("ejected: %v", h.Ejected())
 				}
-				if s := pickShares(t, c, 200)[h.Key]; (s == 0) != tt.want {
+				if s := pickFractionsByHost(t, c, 200)[h.Key]; (s == 0) != tt.want {
 					t.Errorf("picked: %.2f", s)
 				}
 			})
@@ -112,7 +112,7 @@ func TestOutcomeOf(t *testing.T) {
 	for status, want := range map[int]Outcome{200: Succeeded, 404: Succeeded, 499: Succeeded, 500: ServerError,
 		501: ServerError,
 		502: GatewayError, 503: GatewayError, 504: GatewayError, 599: ServerError} {
-		if got := OutcomeOf(status); got != want {
+		if got := OutcomeForStatus(status); got != want {
 			t.Errorf("%d: %d", status, got)
 		}
 	}
@@ -168,7 +168,7 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		reportOutcomes(h, ServerError, ServerError, ServerError)
 		reportOutcomes(other, ServerError, ServerError)
 		m.Update(fourHostConfig(testOutlierConfig()))
-		if c.Hosts()[0] != h || !h.Ejected() || pickShares(t, c, 200)[h.Key] != 0 {
+		if c.Hosts()[0] != h || !h.Ejected() || pickFractionsByHost(t, c, 200)[h.Key] != 0 {
 			t.Error("the push brought it back")
 		}
 		reportOutcomes(other, ServerError)
@@ -176,7 +176,7 @@ func TestEjectionSurvivesPush(t *testing.T) {
 			t.Error("the push forgot what had failed")
 		}
 		m.Update(fourHostConfig(nil))
-		if h.Ejected() || pickShares(t, c, 200)[h.Key] == 0 {
+		if h.Ejected() || pickFractionsByHost(t, c, 200)[h.Key] == 0 {
 			t.Error("ejected without outlier detection")
 		}
 		time.Sleep(time.Hour) // let the pending timer fire

@@ -10,13 +10,13 @@ import (
 
 // A priorityLevel holds the hosts of one priority.
 type priorityLevel struct {
-	hostSet         // usable hosts; all hosts in panic mode
-	healthy     int // usable hosts, out of total
-	total       int
-	draining    int // not counted in total, because they have not failed
-	inPanicMode bool
+	hostSet               // usable hosts; all hosts in panic mode
+	healthyHostCount  int // usable hosts, out of total
+	hostCount         int
+	drainingHostCount int // not counted in total, because they have not failed
+	inPanicMode       bool
 	// capacity is the fraction of all traffic that the level can accept.
-	capacity float64
+	trafficCapacity float64
 	// localities is set if a locality is picked before a host
 	// (LB.LocalityWeighted). totalLocalityWeight is the sum of their effective
 	// weights.
@@ -24,7 +24,7 @@ type priorityLevel struct {
 	totalLocalityWeight float64
 	// hashTable is set for the hashing policies. It builds the table on its
 	// first call.
-	hashTable func() hashTable
+	hashTable func() consistentHashTable
 }
 
 // localityHosts holds the usable hosts of one locality within a priority level.
@@ -32,7 +32,7 @@ type priorityLevel struct {
 // hosts are down.
 type localityHosts struct {
 	hostSet
-	total            int
+	hostCount        int
 	configuredWeight uint32
 	effectiveWeight  float64
 }
@@ -45,7 +45,7 @@ const overprovisioningFactor = 1.4
 // picked. The caller must hold c.mu.
 func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
 	c.pendingEjections.Store(0)
-	markAvoidedHosts(hosts, c.ejectedCount, cfg.Outlier)
+	markAvoidedHosts(hosts, c.ejectedHostCount, cfg.Outlier)
 	lb := &cfg.LB
 	var ls []priorityLevel
 	for _, h := range hosts {
@@ -54,23 +54,23 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 			ls = append(ls, priorityLevel{})
 		}
 		if h.Endpoint().Health == compiled.Draining {
-			ls[p].draining++
+			ls[p].drainingHostCount++
 		} else {
-			ls[p].total++
+			ls[p].hostCount++
 		}
 		if h.isUsable() {
-			ls[p].healthy++
+			ls[p].healthyHostCount++
 			ls[p].add(h)
 		}
 	}
-	assessHealth(ls, lb.PanicThreshold)
+	setCapacityAndPanicMode(ls, lb.PanicThreshold)
 	for i := range ls {
 		l := &ls[i]
 		if l.inPanicMode {
 			l.hostSet = hostSet{}
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
-					h.liveness.avoided.Store(false)
+					h.liveness.avoidedByLB.Store(false)
 					l.add(h)
 				}
 			}
@@ -84,13 +84,13 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 				l.localities[k].loadWeights = &loadWeights{}
 			}
 		}
-		switch shares := l.hashShares; lb.Policy {
+		switch shares := l.hashFractions; lb.Policy {
 		case compiled.RingHash:
 			all, size := shares(), lb.MinRingSize
-			l.hashTable = sync.OnceValue(func() hashTable { return newHashRing(all, size) })
+			l.hashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
 		case compiled.Maglev:
 			all, size := shares(), lb.MaglevTableSize
-			l.hashTable = sync.OnceValue(func() hashTable { return newMaglevTable(all, size) })
+			l.hashTable = sync.OnceValue(func() consistentHashTable { return newMaglevTable(all, size) })
 		}
 	}
 	return ls
@@ -102,13 +102,13 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.
-func assessHealth(levels []priorityLevel, panicThreshold float64) {
+func setCapacityAndPanicMode(levels []priorityLevel, panicThreshold float64) {
 	capacity, hosts := 0.0, 0
 	for i := range levels {
 		l := &levels[i]
-		l.capacity = min(1, overprovisioningFactor*float64(l.healthy)/float64(max(l.total, 1)))
-		capacity += l.capacity
-		hosts += l.total + l.draining
+		l.trafficCapacity = min(1, overprovisioningFactor*float64(l.healthyHostCount)/float64(max(l.hostCount, 1)))
+		capacity += l.trafficCapacity
+		hosts += l.hostCount + l.drainingHostCount
 	}
 	if capacity >= 1 || hosts == 0 {
 		return
@@ -116,12 +116,12 @@ func assessHealth(levels []priorityLevel, panicThreshold float64) {
 	all := true
 	for i := range levels {
 		l := &levels[i]
-		l.inPanicMode = float64(l.healthy)*100/float64(max(l.total, 1)) < panicThreshold
+		l.inPanicMode = float64(l.healthyHostCount)*100/float64(max(l.hostCount, 1)) < panicThreshold
 		all = all && l.inPanicMode
 	}
 	if all {
 		for i := range levels {
-			levels[i].capacity = float64(levels[i].total+levels[i].draining) / float64(hosts)
+			levels[i].trafficCapacity = float64(levels[i].hostCount+levels[i].drainingHostCount) / float64(hosts)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 			all = append(all, localityHosts{configuredWeight: ep.LocalityWeight})
 		}
 		if ep.Health != compiled.Draining {
-			all[i].total++
+			all[i].hostCount++
 		}
 		if h.isUsable() {
 			all[i].add(h)
@@ -155,7 +155,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 			continue
 		}
 		loc.effectiveWeight = float64(loc.configuredWeight) * min(1,
-			overprovisioningFactor*float64(len(loc.hosts))/float64(loc.total))
+			overprovisioningFactor*float64(len(loc.hosts))/float64(loc.hostCount))
 		l.localities = append(l.localities, loc)
 		l.totalLocalityWeight += loc.effectiveWeight
 	}
@@ -165,27 +165,27 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 // localities, a host gets a fraction of its locality's share. As in Envoy, a
 // locality's share does not shrink when its hosts fail; its remaining hosts
 // take over their part.
-func (l *priorityLevel) hashShares() []hostShare {
+func (l *priorityLevel) hashFractions() []hostHashFraction {
 	if len(l.localities) == 0 {
-		return l.appendShares(nil, 1)
+		return l.appendHashFractions(nil, 1)
 	}
-	var out []hostShare
+	var out []hostHashFraction
 	var sum float64
 	for i := range l.localities {
 		sum += float64(l.localities[i].configuredWeight)
 	}
 	for i := range l.localities {
 		loc := &l.localities[i]
-		out = loc.appendShares(out, float64(loc.configuredWeight)/sum)
+		out = loc.appendHashFractions(out, float64(loc.configuredWeight)/sum)
 	}
 	return out
 }
 
 // appendShares divides the fraction size of a hash table among the hosts by
 // weight, and appends the results to out.
-func (g *hostSet) appendShares(out []hostShare, size float64) []hostShare {
+func (g *hostSet) appendHashFractions(out []hostHashFraction, size float64) []hostHashFraction {
 	for _, h := range g.hosts {
-		out = append(out, hostShare{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
+		out = append(out, hostHashFraction{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
 	}
 	return out
 }
@@ -229,7 +229,7 @@ func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 
 // pickNotEjected picks a host that is not ejected, unless its priority level is
 // in panic mode.
-func (c *Cluster) pickNotEjected(v *clusterSnapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.
 	const draws = 8
@@ -258,6 +258,6 @@ func (c *Cluster) rebuildLevelsIfStale() {
 // hosts' current health. The caller must hold c.mu.
 func (c *Cluster) rebuildLevelsLocked() {
 	v := *c.snapshot.Load()
-	v.levels = c.buildLevelsLocked(v.hosts, v.cfg)
+	v.priorityLevels = c.buildLevelsLocked(v.hosts, v.cfg)
 	c.snapshot.Store(&v)
 }

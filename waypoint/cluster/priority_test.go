@@ -7,17 +7,17 @@ import "testing"
 func TestSkippedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &clusterSnapshot{
-		levels: []priorityLevel{
-			{hostSet: hosts, healthy: 1, total: 1}, {hostSet: hosts, healthy: 1, total: 1}, {total: 1},
+		priorityLevels: []priorityLevel{
+			{hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
 		},
 	}
-	assessHealth(v.levels, 0)
+	setCapacityAndPanicMode(v.priorityLevels, 0)
 	for _, c := range []struct {
 		skip uint16
 		want int
 	}{{0, 0}, {1 << 0, 1}, {1 << 1, 0}, {1<<0 | 1<<1, 0}, {1 << 2, 0}} {
 		for _, draw := range []float64{0, 0.5, 0.99} {
-			if got := v.choosePriority(draw, c.skip); got != &v.levels[c.want] {
+			if got := v.choosePriority(draw, c.skip); got != &v.priorityLevels[c.want] {
 				t.Errorf("without %b: not priority %d", c.skip, c.want)
 			}
 		}

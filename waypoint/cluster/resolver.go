@@ -71,26 +71,26 @@ func (r *ttlResolver) lookup(
 				return nil, err
 			}
 			if p, ok := c.(net.PacketConn); ok { // how package net detects UDP
-				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttl: recorder}, PacketConn: p}, nil
+				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttlRecorder: recorder}, PacketConn: p}, nil
 			}
-			return &dnsConn{Conn: c, ttl: recorder, isStream: true}, nil
+			return &dnsConn{Conn: c, ttlRecorder: recorder, isStream: true}, nil
 		}}
 	addrs, err := one.LookupNetIP(ctx, network, host)
-	return addrs, recorder.get(), err
+	return addrs, recorder.shortestTTL(), err
 }
 
 // A ttlRecorder records the shortest TTL among the responses to one lookup. The
 // IPv4 and IPv6 responses may arrive concurrently.
 type ttlRecorder struct {
-	mu       sync.Mutex
-	known    bool
-	shortest uint32 // in seconds
+	mu              sync.Mutex
+	hasTTL          bool
+	shortestSeconds uint32 // in seconds
 }
 
-func (t *ttlRecorder) get() time.Duration {
+func (t *ttlRecorder) shortestTTL() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Duration(t.shortest) * time.Second
+	return time.Duration(t.shortestSeconds) * time.Second
 }
 
 // recordMessage records the TTL of the DNS message b. It ignores messages that
@@ -118,8 +118,8 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known || shortest < t.shortest {
-		t.known, t.shortest = true, shortest
+	if !t.hasTTL || shortest < t.shortestSeconds {
+		t.hasTTL, t.shortestSeconds = true, shortest
 	}
 }
 
@@ -127,25 +127,25 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 // responses read from it.
 type dnsConn struct {
 	net.Conn
-	ttl      *ttlRecorder
-	isStream bool
-	partial  []byte // an incomplete message read over TCP
+	ttlRecorder    *ttlRecorder
+	isStream       bool
+	partialMessage []byte // an incomplete message read over TCP
 }
 
 func (c *dnsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if !c.isStream {
-		c.ttl.recordMessage(b[:n])
+		c.ttlRecorder.recordMessage(b[:n])
 		return n, err
 	}
-	c.partial = append(c.partial, b[:n]...)
-	for len(c.partial) >= 2 { // length-prefixed (RFC 1035, 4.2.2)
-		end := 2 + int(binary.BigEndian.Uint16(c.partial))
-		if len(c.partial) < end {
+	c.partialMessage = append(c.partialMessage, b[:n]...)
+	for len(c.partialMessage) >= 2 { // length-prefixed (RFC 1035, 4.2.2)
+		end := 2 + int(binary.BigEndian.Uint16(c.partialMessage))
+		if len(c.partialMessage) < end {
 			break
 		}
-		c.ttl.recordMessage(c.partial[2:end])
-		c.partial = c.partial[end:]
+		c.ttlRecorder.recordMessage(c.partialMessage[2:end])
+		c.partialMessage = c.partialMessage[end:]
 	}
 	return n, err
 }

@@ -209,7 +209,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 			t.Errorf("%s, at once: %s", name, got)
 		}
 	}
-	z.set("a.example", "192.0.2.2")
+	z.setAddrs("a.example", "192.0.2.2")
 	for end := time.Now().Add(10 * time.Second); dial("respects") != "192.0.2.2:80"; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the new address is not seen")
@@ -257,11 +257,11 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 			t.Error("a server that fails takes the endpoint away")
 		}
 		z.setError(nil)
-		z.set("a.example")
+		z.setAddrs("a.example")
 		if waitForLookups(); reaches("strict") || !reaches("logical") {
 			t.Errorf("the name is gone: strict %v, logical %v", reaches("strict"), reaches("logical"))
 		}
-		z.set("a.example", "192.0.2.2")
+		z.setAddrs("a.example", "192.0.2.2")
 		if waitForLookups(); !reaches("strict") {
 			t.Error("the name is back")
 		}

@@ -16,7 +16,7 @@ type warmingState struct {
 
 // nextWarming returns the warming state for the configuration cfg, or nil if
 // the cluster is not warming. last is the current state.
-func (c *Cluster) nextWarming(last *warmingState, cfg *compiled.Cluster) *warmingState {
+func (c *Cluster) nextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.WarmTimeout == 0:
 		return nil

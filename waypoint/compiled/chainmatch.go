@@ -25,14 +25,14 @@ func (s PortSet) Contains(port uint16) bool {
 // added wins. A Service's VIPs are all /32 or /128, so nearly every lookup is
 // resolved by the exact map.
 type AddressTable struct {
-	exact         map[netip.Addr]*PortMatch
+	exactAddrs    map[netip.Addr]*PortMatch
 	prefixes      map[netip.Prefix]*PortMatch // excludes single addresses
 	prefixLengths []int                       // distinct lengths in prefixes, descending
 }
 
 // NewAddressTable returns an empty table with capacity for n addresses.
 func NewAddressTable(n int) *AddressTable {
-	return &AddressTable{exact: make(map[netip.Addr]*PortMatch, n), prefixes: map[netip.Prefix]*PortMatch{}}
+	return &AddressTable{exactAddrs: make(map[netip.Addr]*PortMatch, n), prefixes: map[netip.Prefix]*PortMatch{}}
 }
 
 // Add maps the prefix p to m. If the table already contains p, Add keeps the
@@ -43,9 +43,9 @@ func (r *AddressTable) Add(p netip.Prefix, m *PortMatch) bool {
 	}
 	p = p.Masked()
 	if p.IsSingleIP() {
-		_, exists := r.exact[p.Addr()]
+		_, exists := r.exactAddrs[p.Addr()]
 		if !exists {
-			r.exact[p.Addr()] = m
+			r.exactAddrs[p.Addr()] = m
 		}
 		return !exists
 	}
@@ -66,7 +66,7 @@ func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
 	if r == nil {
 		return nil
 	}
-	if m, ok := r.exact[a]; ok {
+	if m, ok := r.exactAddrs[a]; ok {
 		return m
 	}
 	for _, bits := range r.prefixLengths {
@@ -81,7 +81,7 @@ func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
 
 // ForEach calls f for each prefix in the table, in unspecified order.
 func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
-	for a, m := range r.exact {
+	for a, m := range r.exactAddrs {
 		f(netip.PrefixFrom(a, a.BitLen()), m)
 	}
 	for p, m := range r.prefixes {

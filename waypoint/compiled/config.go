@@ -116,7 +116,7 @@ type Chain struct {
 	// terminal filter.
 	NetworkFilters []filter.Network
 	// NetworkPlan describes the network filters for a recheck after a push.
-	NetworkPlan *recheck.Plan
+	NetworkPlan *recheck.FilterPlan
 	// ReadsServerName is true if a network filter uses the server name from the
 	// client's TLS ClientHello.
 	ReadsServerName bool
@@ -127,7 +127,7 @@ type Chain struct {
 	ConfigErr error
 	// History is a cache that requests update atomically. It is the only field
 	// that changes after compilation.
-	History history.Handle
+	History history.ServiceHandle
 }
 
 // An HTTPManager is a compiled http_connection_manager.
@@ -219,7 +219,7 @@ type HTTPManager struct {
 	// router.
 	Filters []Filter
 	// RecheckPlan describes the filters for a recheck after a push.
-	RecheckPlan *recheck.Plan
+	RecheckPlan *recheck.FilterPlan
 
 	Routes     *route.Config
 	AccessLogs []filter.AccessLog

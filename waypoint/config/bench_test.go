@@ -20,9 +20,9 @@ import (
 
 // generateMesh returns resources for n copies of the sample Service. Each has
 // one HTTP port, a filter chain, a cluster and two endpoints.
-func generateMesh(tb testing.TB, n int) Resources {
+func generateMeshResources(tb testing.TB, n int) Resources {
 	tb.Helper()
-	res := loadSamples(tb)
+	res := loadSampleResources(tb)
 	const host = "helloworld.default.svc.cluster.local"
 	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Raw)
 	if err != nil {
@@ -30,7 +30,7 @@ func generateMesh(tb testing.TB, n int) Resources {
 	}
 	var chain *listenerv3.FilterChain
 	for _, raw := range chains {
-		if string(chainName(raw)) == hello5000 {
+		if string(chainName(raw)) == helloPort5000Name {
 			chain, err = decodeChain(raw)
 		}
 	}
@@ -44,7 +44,7 @@ func generateMesh(tb testing.TB, n int) Resources {
 	}
 	one := ips.RangeMatchers[0]
 	ips.RangeMatchers = nil
-	cluster, cla := res.Clusters[hello5000].Raw, res.Endpoints[hello5000].Raw
+	cluster, cla := res.Clusters[helloPort5000Name].Raw, res.Endpoints[helloPort5000Name].Raw
 	var out []byte
 	for i := range n {
 		// The name has the original's length, so the wire encoding stays valid.
@@ -53,12 +53,12 @@ func generateMesh(tb testing.TB, n int) Resources {
 			tb.Fatal("a name of another length")
 		}
 		swap := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), host, other)) }
-		name := strings.ReplaceAll(hello5000, host, other)
+		name := strings.ReplaceAll(helloPort5000Name, host, other)
 		c, err := proto.Marshal(chain)
 		if err != nil {
 			tb.Fatal(err)
 		}
-		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsField, protowire.BytesType), swap(c))
+		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsFieldNumber, protowire.BytesType), swap(c))
 		res.Clusters[name] = Resource{Raw: swap(cluster)}
 		res.Endpoints[name] = Resource{Raw: swap(cla)}
 		m := proto.Clone(one).(*matcherv3.IPMatcher_IPRangeMatcher)
@@ -116,7 +116,7 @@ func splitIntoFields(r Resource, known map[string][]byte) Resource {
 }
 
 func TestMeshCompiles(t *testing.T) {
-	p, rep := New(fakeOptions()).Compile(generateMesh(t, 300))
+	p, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
 	if len(rep.FailedParts) > 0 || len(p.Clusters) < 300 {
 		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.FailedParts)
 	}
@@ -128,7 +128,7 @@ func TestMeshCompiles(t *testing.T) {
 func BenchmarkInitialCompile(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := generateMesh(b, n)
+			res := generateMeshResources(b, n)
 			reportCPUTime(b)
 			var keep []any
 			for range b.N {
@@ -152,15 +152,15 @@ func BenchmarkInitialCompile(b *testing.B) {
 func BenchmarkEndpointChange(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := generateMesh(b, n)
+			res := generateMeshResources(b, n)
 			c := New(fakeOptions())
 			c.Compile(res)
-			name := strings.ReplaceAll(hello5000, "helloworld", "hellow0007")
+			name := strings.ReplaceAll(helloPort5000Name, "helloworld", "hellow0007")
 			two := res.Endpoints[name]
 			reportCPUTime(b)
 			for i := range b.N {
 				res.Endpoints[name] = Resource{Raw: two.Raw[:len(two.Raw)*(i%2)]}
-				c.CompileChanged(res, Changes{TypeEndpoint: {name}})
+				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {name}})
 			}
 		})
 	}
@@ -190,9 +190,9 @@ func BenchmarkServiceChange(b *testing.B) {
 	const n = 10_000
 	for _, stage := range []string{"check", "compile"} {
 		b.Run(stage, func(b *testing.B) {
-			more := generateMesh(b, n+1)
-			fewer := generateMesh(b, n)
-			name := strings.ReplaceAll(hello5000, "helloworld", fmt.Sprintf("hellow%04x", n))
+			more := generateMeshResources(b, n+1)
+			fewer := generateMeshResources(b, n)
+			name := strings.ReplaceAll(helloPort5000Name, "helloworld", fmt.Sprintf("hellow%04x", n))
 			known := map[string][]byte{}
 			for _, res := range []Resources{more, fewer} {
 				res.Listeners["main_internal"] = splitIntoFields(res.Listeners["main_internal"], known)
@@ -210,7 +210,7 @@ func BenchmarkServiceChange(b *testing.B) {
 					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"],
 						before.Listeners["main_internal"])
 				} else {
-					c.CompileChanged(res, Changes{
+					c.CompileChanged(res, ResourceChanges{
 						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
 					})
 				}
@@ -220,7 +220,7 @@ func BenchmarkServiceChange(b *testing.B) {
 }
 
 func BenchmarkCompileUnchanged(b *testing.B) {
-	res := generateMesh(b, 10000)
+	res := generateMeshResources(b, 10000)
 	c := New(fakeOptions())
 	c.Compile(res)
 	reportCPUTime(b)
@@ -232,7 +232,7 @@ func BenchmarkCompileUnchanged(b *testing.B) {
 func BenchmarkChainChange(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := generateMesh(b, n)
+			res := generateMeshResources(b, n)
 			c := New(fakeOptions())
 			c.Compile(res)
 			raw := res.Listeners["main_internal"].Raw

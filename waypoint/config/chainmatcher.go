@@ -29,11 +29,11 @@ import (
 // the next shorter prefix is tried, unless that prefix is exclusive.
 type matcherCompiler struct {
 	*resourceGraph
-	listener     *compiledListener         // owner of the matcher
-	chainsByName map[string]*compiledChain // the first chain with each name
-	uniqueNames  bool                      // no two chains have the same name
-	decoder      *anyDecoder
-	result       *compiled.InternalListener
+	listener            *compiledListener         // owner of the matcher
+	chainsByName        map[string]*compiledChain // the first chain with each name
+	hasUniqueChainNames bool                      // no two chains have the same name
+	decoder             *anyDecoder
+	result              *compiled.InternalListener
 	// leafErrors describes the leaves that cannot be represented or that name a
 	// missing chain.
 	leafErrors []string
@@ -42,11 +42,11 @@ type matcherCompiler struct {
 
 	// prevRanges holds the IP ranges of the previous compilation, for reuse.
 	// ipRanges collects those of this compilation.
-	prevRanges prevIndex[compiledRange]
-	ipRanges   []*compiledRange
+	prevIPRanges prevVersionIndex[compiledIPRange]
+	ipRanges     []*compiledIPRange
 	// usage covers the IPMatcher, which is skipped when the listener's fields
 	// are counted.
-	usage []*fieldUsage
+	fieldUsage []*fieldUsage
 }
 
 // A matcherInput is the connection property that a matcher tree tests.
@@ -87,11 +87,11 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 
 // nestedTree returns the matcher nested in on, which must be a matcher_tree,
 // and the input that it tests. It returns a nil matcher if on is an action.
-func (m *matcherCompiler) nestedTree(on *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
-	if on.GetKeepMatching() {
+func (m *matcherCompiler) nestedTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
+	if onMatch.GetKeepMatching() {
 		return nil, inputOther, errors.New("keep_matching is not supported")
 	}
-	next := on.GetMatcher()
+	next := onMatch.GetMatcher()
 	if next == nil {
 		return nil, inputOther, nil
 	}
@@ -112,13 +112,13 @@ func exactMatchMap(t *matcherv3.Matcher) (map[string]*matcherv3.Matcher_OnMatch,
 	return mm.GetMap(), nil
 }
 
-func (m *matcherCompiler) compileAuthorities(on *matcherv3.Matcher_OnMatch) error {
-	t, in, err := m.nestedTree(on)
+func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch) error {
+	t, in, err := m.nestedTree(onMatch)
 	if err != nil {
 		return err
 	}
 	if t == nil || in != inputAuthority {
-		return m.compileAddresses(on)
+		return m.compileAddresses(onMatch)
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
@@ -134,13 +134,13 @@ func (m *matcherCompiler) compileAuthorities(on *matcherv3.Matcher_OnMatch) erro
 	return m.compileAddresses(t.GetOnNoMatch())
 }
 
-func (m *matcherCompiler) compileAddresses(on *matcherv3.Matcher_OnMatch) error {
-	t, in, err := m.nestedTree(on)
+func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) error {
+	t, in, err := m.nestedTree(onMatch)
 	if err != nil {
 		return err
 	}
 	if t == nil || in != inputAddress {
-		m.result.DefaultMatch = mergePorts(m.compilePorts(on), m.result.DefaultMatch)
+		m.result.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.result.DefaultMatch)
 		return nil
 	}
 	if no := t.GetOnNoMatch(); no != nil {
@@ -174,17 +174,17 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 // compilePorts compiles the port level of the matcher, which is nested in an
 // authority or address match. A matcher that cannot be represented yields a
 // chain that fails closed.
-func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
-	t, in, err := m.nestedTree(on)
+func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
+	t, in, err := m.nestedTree(onMatch)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.failMatch(err)}
+		return &compiled.PortMatch{AnyPort: m.failClosedMatch(err)}
 	}
 	if t == nil || in != inputPort {
-		return &compiled.PortMatch{AnyPort: m.compileProtocols(on)}
+		return &compiled.PortMatch{AnyPort: m.compileProtocols(onMatch)}
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.failMatch(fmt.Errorf("port: %w", err))}
+		return &compiled.PortMatch{AnyPort: m.failClosedMatch(fmt.Errorf("port: %w", err))}
 	}
 	out := &compiled.PortMatch{Ports: make(map[uint16]*compiled.ProtocolMatch, len(values))}
 	for text, next := range values {
@@ -204,37 +204,37 @@ func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.
 
 // The values of ApplicationProtocolInput, which quotes each protocol.
 const (
-	keyHTTP10 = "'http/1.0'"
-	keyHTTP11 = "'http/1.1'"
-	keyH2C    = "'h2c'"
+	protocolKeyHTTP10 = "'http/1.0'"
+	protocolKeyHTTP11 = "'http/1.1'"
+	protocolKeyH2C    = "'h2c'"
 )
 
-func (m *matcherCompiler) compileProtocols(on *matcherv3.Matcher_OnMatch) *compiled.ProtocolMatch {
-	t, in, err := m.nestedTree(on)
+func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *compiled.ProtocolMatch {
+	t, in, err := m.nestedTree(onMatch)
 	switch {
 	case err != nil:
-		return m.failMatch(err)
+		return m.failClosedMatch(err)
 	case t == nil:
-		return &compiled.ProtocolMatch{Chain: m.resolveAction(on)}
+		return &compiled.ProtocolMatch{Chain: m.resolveAction(onMatch)}
 	case in != inputProtocol:
-		return m.failMatch(errors.New("matchers must be nested in this order: authority, address, port, protocol"))
+		return m.failClosedMatch(errors.New("matchers must be nested in this order: authority, address, port, protocol"))
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return m.failMatch(fmt.Errorf("protocol: %w", err))
+		return m.failClosedMatch(fmt.Errorf("protocol: %w", err))
 	}
 	out := &compiled.ProtocolMatch{}
 	for key, next := range values {
 		to := m.compileProtocols(next)
 		if to.Chain == nil {
-			return m.failMatch(fmt.Errorf("protocol %s: the match must select a filter chain", key))
+			return m.failClosedMatch(fmt.Errorf("protocol %s: the match must select a filter chain", key))
 		}
 		switch key {
-		case keyHTTP10:
+		case protocolKeyHTTP10:
 			out.HTTP10 = to.Chain
-		case keyHTTP11:
+		case protocolKeyHTTP11:
 			out.HTTP11 = to.Chain
-		case keyH2C:
+		case protocolKeyH2C:
 			out.H2C = to.Chain
 		default: // the inspector reports no other protocol
 		}
@@ -247,21 +247,21 @@ func (m *matcherCompiler) compileProtocols(on *matcherv3.Matcher_OnMatch) *compi
 
 // resolveAction returns the filter chain that the action in on names. If there
 // is none, it returns a chain that fails closed.
-func (m *matcherCompiler) resolveAction(on *matcherv3.Matcher_OnMatch) *compiled.Chain {
-	a := on.GetAction()
+func (m *matcherCompiler) resolveAction(onMatch *matcherv3.Matcher_OnMatch) *compiled.Chain {
+	a := onMatch.GetAction()
 	if a == nil {
-		return m.failLeaf("", errors.New("a matcher or an action is required"))
+		return m.failClosedChain("", errors.New("a matcher or an action is required"))
 	}
 	name, err := decodeAs(m.decoder, a.GetTypedConfig(), &wrapperspb.StringValue{})
 	if err != nil {
-		return m.failLeaf(a.GetName(), fmt.Errorf("action %q: %w", a.GetName(), err))
+		return m.failClosedChain(a.GetName(), fmt.Errorf("action %q: %w", a.GetName(), err))
 	}
 	c := m.chainsByName[name.GetValue()]
 	m.chainRefs = append(m.chainRefs, chainRef{name.GetValue(), c})
 	if c != nil {
 		return c.result
 	}
-	return m.failLeaf(name.GetValue(), fmt.Errorf("filter chain %q does not exist", name.GetValue()))
+	return m.failClosedChain(name.GetValue(), fmt.Errorf("filter chain %q does not exist", name.GetValue()))
 }
 
 func newFailedChain(name string, err error) *compiled.Chain {
@@ -270,14 +270,14 @@ func newFailedChain(name string, err error) *compiled.Chain {
 
 // failLeaf records err and returns a chain with the given name that fails
 // closed.
-func (m *matcherCompiler) failLeaf(name string, err error) *compiled.Chain {
+func (m *matcherCompiler) failClosedChain(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
 	m.leafErrors = append(m.leafErrors, err.Error())
 	return newFailedChain(name, err)
 }
 
-func (m *matcherCompiler) failMatch(err error) *compiled.ProtocolMatch {
-	return &compiled.ProtocolMatch{Chain: m.failLeaf("", err)}
+func (m *matcherCompiler) failClosedMatch(err error) *compiled.ProtocolMatch {
+	return &compiled.ProtocolMatch{Chain: m.failClosedChain("", err)}
 }
 
 // mergePorts returns a match that selects the same chain as a, and falls back

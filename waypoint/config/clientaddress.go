@@ -21,12 +21,12 @@ import (
 func (c *chainCompiler) compileAddressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
-		c.fail("original_ip_detection_extensions: cannot be combined with use_remote_address or xff_num_trusted_hops")
+		c.addError("original_ip_detection_extensions: cannot be combined with use_remote_address or xff_num_trusted_hops")
 	}
 	for i, x := range extensions {
 		d, err := c.compileAddressDetector(x)
 		if err != nil {
-			c.fail("original_ip_detection_extensions[%d]: %w", i, err)
+			c.addError("original_ip_detection_extensions[%d]: %w", i, err)
 			continue
 		}
 		h.AddressDetectors = append(h.AddressDetectors, d)
@@ -49,7 +49,7 @@ func (c *chainCompiler) compileAddressDetector(x *corev3.TypedExtensionConfig) (
 		}
 		return d, m.Validate()
 	case *xffv3.XffConfig:
-		d.TrustedHops, d.AppendPeer = int(m.GetXffNumTrustedHops()), !xdsvalue.Or(m.GetSkipXffAppend(), true)
+		d.TrustedHops, d.AppendPeer = int(m.GetXffNumTrustedHops()), !xdsvalue.ValueOr(m.GetSkipXffAppend(), true)
 		for _, r := range m.GetXffTrustedCidrs().GetCidrs() {
 			p, err := netip.ParsePrefix(fmt.Sprintf("%s/%d", r.GetAddressPrefix(), r.GetPrefixLen().GetValue()))
 			if err != nil {

@@ -29,12 +29,12 @@ type compiledCluster struct {
 	base *clusterBase
 	// result is the cluster built from base and inputs. It is nil until the
 	// endpoints have been compiled.
-	result        *compiled.Cluster
-	inputs        compileInputs
-	endpointUsage *fieldUsage // nil if there is no EDS assignment
+	result             *compiled.Cluster
+	inputs             compileInputs
+	endpointFieldUsage *fieldUsage // nil if there is no EDS assignment
 	// endpointCache holds the compiled endpoints of a large assignment for
 	// reuse.
-	endpointCache map[digest]compiledEndpoint
+	endpointCache map[contentDigest]compiledEndpoint
 }
 
 // A clusterBase is a compiled Cluster without its endpoints. It is recompiled
@@ -42,34 +42,34 @@ type compiledCluster struct {
 type clusterBase struct {
 	// template is copied for each assignment, and its endpoints, internal
 	// listener, DNS names and original destination are then filled in.
-	template          compiled.Cluster
-	discoveryType     clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
-	edsName           string                          // empty if the endpoints are inline
-	inlineAssignment  *endpointv3.ClusterLoadAssignment
-	defaultSocket     *transportSocket
-	socketMatches     []socketMatch
-	originalDstConfig *clusterv3.Cluster_OriginalDstLbConfig
-	secrets           []SecretRef
-	usage             []*fieldUsage
-	notes             []string
+	template               compiled.Cluster
+	discoveryType          clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
+	edsName                string                          // empty if the endpoints are inline
+	inlineAssignment       *endpointv3.ClusterLoadAssignment
+	defaultTransportSocket *transportSocket
+	socketMatches          []transportSocketMatch
+	originalDstConfig      *clusterv3.Cluster_OriginalDstLbConfig
+	secrets                []SecretRef
+	fieldUsage             []*fieldUsage
+	notes                  []string
 	// lastGood is non-nil if this is an older version, kept because the newest
 	// one cannot be applied.
-	lastGood *lastGoodState
+	lastGood *lastGoodClusterState
 	// securityUnknown is true if the settings that secure upstream connections
 	// could not be compiled.
-	securityUnknown bool
+	securitySettingsUnknown bool
 }
 
 // compileCluster returns the named cluster with its endpoints. It reuses the
 // previous result if the inputs are unchanged.
 func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
-	c := g.updateClusterBase(name, g.res.Clusters[name])
+	c := g.updateClusterBase(name, g.resources.Clusters[name])
 	if c.result != nil && g.inputsUnchanged(&c.inputs) {
 		return c.result
 	}
-	from := &inputReader{resourceGraph: g}
+	from := &dependencyRecorder{resourceGraph: g}
 	var cla *endpointv3.ClusterLoadAssignment
-	var large *lazyAssignment
+	var large *lazyLoadAssignment
 	var usage *fieldUsage
 	var err error
 	if c.base.edsName != "" {
@@ -78,11 +78,11 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
 			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
-				usage = g.counter.countFields(newAnyDecoder(), cla)
+				usage = g.fieldCounter.countFields(newAnyDecoder(), cla)
 			}
 		}
 	}
-	out := c.base.build(cla, from)
+	out := c.base.buildCluster(cla, from)
 	if large != nil && err == nil {
 		usage, err = g.compileLargeAssignment(c, out, large, from)
 	}
@@ -92,7 +92,7 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.result, c.inputs, c.endpointUsage = out, from.inputs, usage
+	c.result, c.inputs, c.endpointFieldUsage = out, from.inputs, usage
 	if delete(g.faultyClusters, name); c.hasFaults() {
 		g.faultyClusters[name] = true
 	}
@@ -124,15 +124,15 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 	failed := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
 		return &clusterBase{
-			template: compiled.Cluster{Name: name, ConfigErr: err}, defaultSocket: &transportSocket{configErr: err},
-			securityUnknown: true,
+			template: compiled.Cluster{Name: name, ConfigErr: err}, defaultTransportSocket: &transportSocket{configErr: err},
+			securitySettingsUnknown: true,
 		}
 	}
-	own, rest, err := g.shared.split(raw, perClusterFields)
+	own, rest, err := g.sharedCache.split(raw, perClusterFields)
 	if err != nil {
 		return failed(err)
 	}
-	shared := g.shared.clusters[string(rest)]
+	shared := g.sharedCache.clusters[string(rest)]
 	if shared == nil {
 		m := &clusterv3.Cluster{}
 		if err := proto.Unmarshal(rest, m); err != nil {
@@ -140,9 +140,9 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 		}
 		d := newAnyDecoder()
 		shared = d.compileSharedBase(m)
-		shared.usage = []*fieldUsage{g.counter.countFields(d, m)}
-		shared.template.ConfigErr = errors.Join(shared.template.ConfigErr, failClosedError(shared.usage...))
-		g.shared.clusters[string(rest)] = shared
+		shared.fieldUsage = []*fieldUsage{g.fieldCounter.countFields(d, m)}
+		shared.template.ConfigErr = errors.Join(shared.template.ConfigErr, failClosedError(shared.fieldUsage...))
+		g.sharedCache.clusters[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
 	if err := proto.Unmarshal(own, m); err != nil {
@@ -150,8 +150,8 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 	}
 	b := shared.withPerClusterFields(m)
 	b.template.Name = name
-	b.usage = append(slices.Clip(shared.usage), g.counter.countFields(newAnyDecoder(), m))
-	b.template.ConfigErr = errors.Join(b.template.ConfigErr, failClosedError(b.usage[1:]...))
+	b.fieldUsage = append(slices.Clip(shared.fieldUsage), g.fieldCounter.countFields(newAnyDecoder(), m))
+	b.template.ConfigErr = errors.Join(b.template.ConfigErr, failClosedError(b.fieldUsage[1:]...))
 	return b
 }
 
@@ -166,7 +166,7 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.template
 	errs := []error{b.setType(d, c)}
-	out.ConnectTimeout = xdsvalue.Duration(c.GetConnectTimeout(), defaultConnectTimeout)
+	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultConnectTimeout)
 
 	out.LB, b.notes = d.compileLBConfig(c)
 	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
@@ -175,20 +175,20 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
 	b.notes = append(b.notes, notes...)
-	b.securityUnknown = err != nil || c.GetTransportSocketMatcher() != nil
+	b.securitySettingsUnknown = err != nil || c.GetTransportSocketMatcher() != nil
 
-	b.defaultSocket = d.compileTransportSocket(c.GetTransportSocket())
-	errs = append(errs, b.defaultSocket.configErr)
-	b.securityUnknown = b.securityUnknown || b.defaultSocket.configErr != nil
+	b.defaultTransportSocket = d.compileTransportSocket(c.GetTransportSocket())
+	errs = append(errs, b.defaultTransportSocket.configErr)
+	b.securitySettingsUnknown = b.securitySettingsUnknown || b.defaultTransportSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
 		t := d.compileTransportSocket(m.GetTransportSocket())
 		errs = append(errs, t.configErr)
-		b.securityUnknown = b.securityUnknown || t.configErr != nil
+		b.securitySettingsUnknown = b.securitySettingsUnknown || t.configErr != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
 		}
-		b.socketMatches = append(b.socketMatches, socketMatch{m.GetName(), match, t})
+		b.socketMatches = append(b.socketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
 		b.setDynamicDNSHops()
@@ -204,11 +204,11 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 		e, err := d.unpack(f.GetTypedConfig())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
-		} else if _, ok := inertExtensions[e.Type]; !ok {
+		} else if _, ok := noEffectExtensions[e.Type]; !ok {
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
 		}
 	}
-	b.secrets, out.SendsProxyHeader = b.defaultSocket.secrets, b.defaultSocket.sendsProxyHeader()
+	b.secrets, out.SendsProxyHeader = b.defaultTransportSocket.secrets, b.defaultTransportSocket.sendsProxyHeader()
 	for _, m := range b.socketMatches {
 		b.secrets = append(b.secrets, m.secrets...)
 		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyHeader()
@@ -251,7 +251,7 @@ func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
 		b.template.DNS = &compiled.DNS{
 			// Envoy's default.
-			RefreshRate:       xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second),
+			RefreshRate:       xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
 			Jitter:            c.GetDnsJitter().AsDuration(),
 			RespectTTL:        c.GetRespectDnsTtl(),
 			KeepLastAddresses: c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
@@ -278,7 +278,7 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 
 // build returns the cluster that results from b and the EDS assignment cla. cla
 // is nil if no assignment has arrived.
-func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *inputReader) *compiled.Cluster {
+func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) *compiled.Cluster {
 	c := b.template
 	c.Warm = true
 	if b.edsName != "" {
@@ -309,10 +309,10 @@ func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *inputRe
 // which dials the tunnel's own destination without HBONE.
 func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
-	layers := b.defaultSocket.hops
+	layers := b.defaultTransportSocket.hops
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
-			return append(dialHops(withPort(dst, port)), layers...)
+			return append(directDialHops(withPort(dst, port)), layers...)
 		},
 		DisplayName: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}

@@ -59,16 +59,16 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 // Compiler is not safe for concurrent use, but the Configs that it returns are.
 type Compiler struct {
 	compileCache
-	opt     Options
-	counter *fieldCounter
-	cycles  cycleState
-	latest  *compiled.Config
+	opt          Options
+	fieldCounter *fieldCounter
+	cycles       routingCycleState
+	latestConfig *compiled.Config
 	// report and faults describe the latest Config. They are computed on first
 	// use.
-	report, faults *Report
+	report, faultReport *Report
 	// touchedClusters names the clusters that the last compilation may have
 	// changed.
-	touchedClusters []string
+	changedClusterNames []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
@@ -78,17 +78,17 @@ type Compiler struct {
 // New returns a Compiler with an empty cache.
 func New(o Options) *Compiler {
 	return &Compiler{
-		compileCache: newCompileCache(), opt: o, counter: newFieldCounter(),
-		latest: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
+		compileCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
+		latestConfig: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
 	}
 }
 
 // Changes maps a type URL to the names of the resources that were added,
 // changed or removed.
-type Changes map[string][]string
+type ResourceChanges map[string][]string
 
 // Len returns the total number of names of all types.
-func (c Changes) Len() int {
+func (c ResourceChanges) Len() int {
 	n := 0
 	for _, names := range c {
 		n += len(names)
@@ -100,7 +100,7 @@ func (c Changes) Len() int {
 // each part that cannot be compiled fails closed instead. Compile examines
 // every resource to detect changes. [Compiler.CompileChanged] avoids that cost.
 func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
-	all := Changes{ // all current and previous resources
+	all := ResourceChanges{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
 		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
 	}
@@ -109,58 +109,58 @@ func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
 
 // CompileChanged is like [Compiler.Compile], but examines only the resources in
 // changed. All other resources must be the same as in the previous compilation.
-func (c *Compiler) CompileChanged(res Resources, changed Changes) *compiled.Config {
-	g := c.newGraph(&res)
+func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compiled.Config {
+	g := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
 	}
 	g.resolveInternalListeners()
-	p := &compiled.Config{Version: c.latest.Version + 1, InternalListeners: map[string]*compiled.InternalListener{}}
+	p := &compiled.Config{Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{}}
 	p.Clusters = g.compileClusters(changed)
-	g.breakCycles(p)
+	g.breakRoutingCycles(p)
 	c.nextWarmingDeadline = time.Time{}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
 		ls := c.listeners[name]
 		c.updateWarming(ls, p)
-		if ls.socket != nil {
-			p.Listeners = append(p.Listeners, ls.socket)
+		if ls.socketListener != nil {
+			p.Listeners = append(p.Listeners, ls.socketListener)
 		}
-		if ls.internal != nil {
-			p.InternalListeners[name] = ls.internal
+		if ls.internalListener != nil {
+			p.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevTargets, c.latest, c.report, c.faults = g.listenerTargets, p, nil, nil
+	c.prevListenerTargets, c.latestConfig, c.report, c.faultReport = g.listenerTargets, p, nil, nil
 	return p
 }
 
 // TouchedClusters returns the names of the clusters that the last compilation
 // may have added, changed or removed. All other clusters are the same as in the
 // previous Config.
-func (c *Compiler) TouchedClusters() []string { return c.touchedClusters }
+func (c *Compiler) PossiblyChangedClusters() []string { return c.changedClusterNames }
 
 // A resourceGraph holds the state of one compilation: the resources, which
 // refer to one another by name, and the references resolved so far.
 type resourceGraph struct {
 	*Compiler
-	res             *Resources
-	shared          *sharedParts
-	listenerTargets map[string]listenerTarget // by internal listener name
+	resources       *Resources
+	sharedCache     *sharedCompileCache
+	listenerTargets map[string]internalListenerTarget // by internal listener name
 }
 
-func (c *Compiler) newGraph(res *Resources) *resourceGraph {
-	return &resourceGraph{Compiler: c, res: res, shared: newSharedParts(), listenerTargets: map[string]listenerTarget{}}
+func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
+	return &resourceGraph{Compiler: c, resources: res, sharedCache: newSharedCompileCache(), listenerTargets: map[string]internalListenerTarget{}}
 }
 
 // compileListeners drops removed listeners, and recompiles the listeners whose
 // bytes or whose chains' inputs have changed.
 func (g *resourceGraph) compileListeners() {
 	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
-		_, exists := g.res.Listeners[name]
+		_, exists := g.resources.Listeners[name]
 		return !exists
 	})
-	for name, r := range g.res.Listeners {
+	for name, r := range g.resources.Listeners {
 		old := g.listeners[name]
-		if old != nil && equalParts(old.rawParts, r.rawParts()) &&
+		if old != nil && equalChunks(old.rawChunks, r.rawChunks()) &&
 			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool { return !g.inputsUnchanged(&ch.inputs) }) {
 			continue
 		}
@@ -170,14 +170,14 @@ func (g *resourceGraph) compileListeners() {
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
 // that changed can affect.
-func (g *resourceGraph) compileClusters(changed Changes) map[string]*compiled.Cluster {
-	g.touchedClusters = slices.Collect(maps.Keys(g.affectedClusters(changed)))
-	if len(g.touchedClusters) == 0 {
-		return g.latest.Clusters
+func (g *resourceGraph) compileClusters(changed ResourceChanges) map[string]*compiled.Cluster {
+	g.changedClusterNames = slices.Collect(maps.Keys(g.affectedClusters(changed)))
+	if len(g.changedClusterNames) == 0 {
+		return g.latestConfig.Clusters
 	}
-	all := maps.Clone(g.latest.Clusters) // requests are reading the old map
-	for _, name := range g.touchedClusters {
-		if _, ok := g.res.Clusters[name]; ok {
+	all := maps.Clone(g.latestConfig.Clusters) // requests are reading the old map
+	for _, name := range g.changedClusterNames {
+		if _, ok := g.resources.Clusters[name]; ok {
 			all[name] = g.compileCluster(name)
 		} else {
 			delete(all, name)

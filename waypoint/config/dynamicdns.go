@@ -31,12 +31,12 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 	cache := m.GetDnsCacheConfig()
 	b.template.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
 		Family:             cache.GetDnsLookupFamily(),
-		Refresh:            xdsvalue.Duration(cache.GetDnsRefreshRate(), time.Minute),
-		MinRefresh:         xdsvalue.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
-		Timeout:            xdsvalue.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),
-		HostTTL:            xdsvalue.Duration(cache.GetHostTtl(), 5*time.Minute),
-		MaxNames:           int(xdsvalue.Or(cache.GetMaxHosts(), 1024)),
-		MaxPendingRequests: int(xdsvalue.Or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
+		Refresh:            xdsvalue.DurationOr(cache.GetDnsRefreshRate(), time.Minute),
+		MinRefresh:         xdsvalue.DurationOr(cache.GetDnsMinRefreshRate(), 5*time.Second),
+		Timeout:            xdsvalue.DurationOr(cache.GetDnsQueryTimeout(), 5*time.Second),
+		HostTTL:            xdsvalue.DurationOr(cache.GetHostTtl(), 5*time.Minute),
+		MaxNames:           int(xdsvalue.ValueOr(cache.GetMaxHosts(), 1024)),
+		MaxPendingRequests: int(xdsvalue.ValueOr(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
 	}
 	return nil
 }
@@ -46,7 +46,7 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 // connection uses TLS, and 80 otherwise.
 func (b *clusterBase) setDynamicDNSHops() {
 	d := b.template.DynamicDNS
-	d.Hops, d.DefaultPort = b.defaultSocket.hops, 80
+	d.Hops, d.DefaultPort = b.defaultTransportSocket.hops, 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443

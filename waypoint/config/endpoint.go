@@ -24,16 +24,16 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-func dialHops(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
+func directDialHops(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *inputReader) {
+func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) {
 	total := 0
 	for _, loc := range cla.GetEndpoints() {
 		total += len(loc.GetLbEndpoints())
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
-	list := endpointBuilder{base: b, cluster: c, reader: from, seenKeys: map[string]bool{}, singleEndpoint: total == 1}
+	list := endpointBuilder{base: b, cluster: c, dependencies: from, seenKeys: map[string]bool{}, hasSingleEndpoint: total == 1}
 	for _, loc := range cla.GetEndpoints() {
 		for _, lb := range loc.GetLbEndpoints() {
 			list.add(loc, lb)
@@ -44,11 +44,11 @@ func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.Clus
 
 // An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
-	base           *clusterBase
-	cluster        *compiled.Cluster
-	reader         *inputReader
-	seenKeys       map[string]bool // as in Envoy, the first duplicate wins
-	singleEndpoint bool            // the assignment has exactly one endpoint
+	base              *clusterBase
+	cluster           *compiled.Cluster
+	dependencies      *dependencyRecorder
+	seenKeys          map[string]bool // as in Envoy, the first duplicate wins
+	hasSingleEndpoint bool            // the assignment has exactly one endpoint
 }
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if
@@ -91,7 +91,7 @@ func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpo
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &compiled.Endpoint{
 		Health:   convertHealth(lb.GetHealthStatus()),
-		Weight:   max(1, xdsvalue.Or(lb.GetLoadBalancingWeight(), 1)),
+		Weight:   max(1, xdsvalue.ValueOr(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
 		Locality: compiled.Locality{
 			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(),
@@ -105,7 +105,7 @@ func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpo
 	_, ep.ViaNetworkGateway = lb.GetMetadata().GetFilterMetadata()["istio"].GetFields()["double_hbone"]
 	switch a := addr.GetAddress().(type) {
 	case *corev3.Address_SocketAddress:
-		ep.Key = socketKey(a.SocketAddress)
+		ep.Key = socketHostPort(a.SocketAddress)
 		ep.DisplayName = ep.Key
 	case *corev3.Address_EnvoyInternalAddress:
 		ep.Key = a.EnvoyInternalAddress.GetServerListenerName() + "/" + a.EnvoyInternalAddress.GetEndpointId()
@@ -127,7 +127,7 @@ func dropFraction(list []*endpointv3.ClusterLoadAssignment_Policy_DropOverload) 
 	return float64(n) / float64(of)
 }
 
-func socketKey(a *corev3.SocketAddress) string {
+func socketHostPort(a *corev3.SocketAddress) string {
 	return net.JoinHostPort(a.GetAddress(), strconv.FormatUint(uint64(a.GetPortValue()), 10))
 }
 
@@ -172,7 +172,7 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
-		ep.Hops = append(dialHops(ep.Address), t.hops...)
+		ep.Hops = append(directDialHops(ep.Address), t.hops...)
 		c.Endpoints = append(c.Endpoints, ep)
 		return nil
 	}
@@ -184,16 +184,16 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 }
 
 func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
-	switch to := l.reader.lookupListener(listener); {
+	switch to := l.dependencies.lookupListener(listener); {
 	case to.forwarder != nil:
 		return l.addForwardedEndpoint(ep, to.forwarder, t)
-	case to.internal == nil:
+	case to.chainSelector == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
-	case !l.singleEndpoint:
+	case !l.hasSingleEndpoint:
 		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
 			"only endpoint", listener)
 	default:
-		l.cluster.InternalListener = to.internal
+		l.cluster.InternalListener = to.chainSelector
 		return nil
 	}
 }
@@ -203,8 +203,8 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 func (l *endpointBuilder) addForwardedEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {
-	env := forwardContext{endpointMetadata: ep.Metadata, socket: t}
-	if l.singleEndpoint && !t.passesMetadata(originalDstNamespace) {
+	env := forwarderContext{endpointMetadata: ep.Metadata, socket: t}
+	if l.hasSingleEndpoint && !t.passesMetadata(originalDstNamespace) {
 		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
 		return err
 	}
@@ -225,7 +225,7 @@ func (l *endpointBuilder) addForwardedEndpoint(
 // through the forwarder p to the tunnel's own destination.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeHops(forwardContext{
+		h, err := p.computeHops(forwarderContext{
 			socket: t, filterState: map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
 		if err != nil {

@@ -114,7 +114,7 @@ func resourceName(m proto.Message) string {
 
 // loadSamples returns the resources in testdata, which were captured from a
 // real istiod.
-func loadSamples(t testing.TB) Resources {
+func loadSampleResources(t testing.TB) Resources {
 	t.Helper()
 	var res Resources
 	for _, f := range []string{"lds", "cds", "eds"} {
@@ -156,7 +156,7 @@ func addYAMLResources(res *Resources, text string) error {
 // trialCount returns the number of random cases to run: n, or a tenth of n with
 // -short. Short mode is used with the race detector, which makes each case ten
 // times slower and finds no races in single-goroutine tests.
-func trialCount(n int) int {
+func randomCaseCount(n int) int {
 	if testing.Short() {
 		return n / 10
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // classCounts holds the number of fields in each support class.
-type classCounts [xdsfields.FailClosed + 1]int
+type supportClassCounts [xdsfields.FailClosed + 1]int
 
 // A fieldCounter classifies and counts the fields that are set in xDS messages.
 // It caches the rule of each field. It is not safe for concurrent use.
@@ -33,30 +33,30 @@ type fieldCounter struct {
 	rulesByPath  map[string]*xdsfields.Rule
 	// sharedUsage interns the results that have no unsupported fields, by their
 	// counts.
-	sharedUsage map[classCounts]*fieldUsage
+	internedUsage map[supportClassCounts]*fieldUsage
 }
 
 func newFieldCounter() *fieldCounter {
 	return &fieldCounter{
 		table: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
-		rulesByPath: map[string]*xdsfields.Rule{}, sharedUsage: map[classCounts]*fieldUsage{},
+		rulesByPath: map[string]*xdsfields.Rule{}, internedUsage: map[supportClassCounts]*fieldUsage{},
 	}
 }
 
 // A fieldUsage summarizes the fields that are set in one part of the
 // configuration. It is immutable.
 type fieldUsage struct {
-	counts classCounts
+	counts supportClassCounts
 	// unsupported lists the fields that are set but not supported.
-	unsupported []fieldOccurrence
+	unsupported []unsupportedFieldUse
 }
 
 // A fieldOccurrence records how often an unsupported field is set, and one of
 // its values.
-type fieldOccurrence struct {
+type unsupportedFieldUse struct {
 	*xdsfields.Rule
-	count   int
-	example string
+	count        int
+	exampleValue string
 }
 
 // failClosedError returns an error that lists the fields in ts that make their
@@ -77,7 +77,7 @@ func failClosedError(ts ...*fieldUsage) error {
 }
 
 // sumUsage returns the combined field usage of several parts.
-func sumUsage(ts []*fieldUsage) *fieldUsage {
+func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
 	out := &fieldUsage{}
 	found := map[*xdsfields.Rule]int{}
 	for _, t := range ts {
@@ -99,16 +99,16 @@ func sumUsage(ts []*fieldUsage) *fieldUsage {
 // countFields returns the usage of the fields that are set in ms. It reuses the
 // extensions that d has already decoded.
 func (c *fieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsage {
-	w := fieldWalker{fieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*fieldOccurrence{}}
+	w := fieldWalker{fieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*unsupportedFieldUse{}}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
 	t := &fieldUsage{counts: w.counts}
 	if len(w.unsupported) == 0 { // similar parts often have equal counts
-		if shared := c.sharedUsage[t.counts]; shared != nil {
+		if shared := c.internedUsage[t.counts]; shared != nil {
 			return shared
 		}
-		c.sharedUsage[t.counts] = t
+		c.internedUsage[t.counts] = t
 		return t
 	}
 	for _, r := range slices.SortedFunc(maps.Keys(w.unsupported), func(a, b *xdsfields.Rule) int {
@@ -123,8 +123,8 @@ func (c *fieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsa
 type fieldWalker struct {
 	*fieldCounter
 	decoder     *anyDecoder
-	counts      classCounts
-	unsupported map[*xdsfields.Rule]*fieldOccurrence
+	counts      supportClassCounts
+	unsupported map[*xdsfields.Rule]*unsupportedFieldUse
 }
 
 func (w *fieldWalker) recordField(r *xdsfields.Rule, example func() string) {
@@ -134,7 +134,7 @@ func (w *fieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 	}
 	f := w.unsupported[r]
 	if f == nil {
-		f = &fieldOccurrence{Rule: r, example: example()}
+		f = &unsupportedFieldUse{Rule: r, exampleValue: example()}
 		w.unsupported[r] = f
 	}
 	f.count++
@@ -186,13 +186,13 @@ func (w *fieldWalker) walkMessage(m protoreflect.Message) {
 		if len(r.ValueRules) > 0 {
 			value := formatScalar(fd, v)
 			if fd.IsList() {
-				value = listVariant(m.Interface())
+				value = repeatedFieldVariant(m.Interface())
 			}
 			if x := r.ValueRules[value]; x != nil {
 				r = x
 			}
 		}
-		w.recordField(r, func() string { return formatExample(fd, v) })
+		w.recordField(r, func() string { return formatExampleValue(fd, v) })
 		if r.Class == xdsfields.Supported && !r.CoversSubfields {
 			w.walkField(fd, v)
 		}
@@ -223,7 +223,7 @@ func (w *fieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.
 // walkAny counts the fields of the extension in a. An extension whose type is
 // not linked in is counted once, under its type name.
 func (w *fieldWalker) walkAny(a *anypb.Any) {
-	if w.decoder.skipCounting[a] {
+	if w.decoder.skippedInFieldCount[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
@@ -254,7 +254,7 @@ const perConnectionVariant = "(per connection)"
 
 // listVariant returns the pseudo-value under which fields.txt classifies a
 // repeated field of m, or "" if the field's default rule applies.
-func listVariant(m proto.Message) string {
+func repeatedFieldVariant(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {
 		return ""
@@ -305,7 +305,7 @@ const maxExampleLen = 60
 // formatExample formats v as an example value for the report. It hides strings
 // in messages that may carry secrets: TLS material, Wasm environments, data
 // sources and added headers.
-func formatExample(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
+func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind {
 		m := strings.ToLower(string(fd.ContainingMessage().FullName()))
 		for _, s := range []string{"tls", "secret", "wasm", "datasource", "header", "credential", "password"} {

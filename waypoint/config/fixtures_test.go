@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-var update = flag.Bool("update", false, "rewrite the expected output in testdata")
+var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // TestFixtures runs the fixtures in testdata. A fixture starts with a
 // description, which is followed by sections:
@@ -49,7 +49,7 @@ func runFixture(t *testing.T, file string) {
 		name, body, _ := strings.Cut(section, "\n")
 		switch name {
 		case "samples":
-			res = loadSamples(t)
+			res = loadSampleResources(t)
 			body = ""
 		case "resources":
 			if err := addYAMLResources(&res, body); err != nil {
@@ -70,7 +70,7 @@ func runFixture(t *testing.T, file string) {
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
 	}
 	got := strings.TrimRight(out.String(), "\n") + "\n"
-	if *update {
+	if *updateGolden {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -86,14 +86,14 @@ func dumpReport(r *Report) string {
 	for _, x := range r.FailedParts {
 		fmt.Fprintf(&b, "refused %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 	}
-	for _, x := range r.Unapplied {
+	for _, x := range r.UnappliedResources {
 		if x.UsesLastGood {
 			fmt.Fprintf(&b, "held back %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 		}
 	}
 	for _, e := range r.UnsupportedFields {
 		if e.Class > xdsfields.Inert {
-			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.Example, e.Resource, e.Reason)
+			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.ExampleValue, e.Resource, e.Reason)
 		}
 	}
 	for _, n := range r.Notes {

@@ -62,7 +62,7 @@ func parseFormatString(s string) (formatString, error) {
 
 // eval returns the value of f in the context e. ok is false if an operator has
 // no value; as in Envoy, that operator is rendered as "-".
-func (f formatString) eval(e *forwardContext) (value string, ok bool) {
+func (f formatString) eval(e *forwarderContext) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, p := range f {
@@ -104,7 +104,7 @@ var knownFilterStateKeys = map[string]bool{
 
 // A forwardContext holds the data that Envoy would attach to a connection to an
 // internal listener.
-type forwardContext struct {
+type forwarderContext struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
 	// socket determines which namespaces of endpointMetadata are passed to the
@@ -114,14 +114,14 @@ type forwardContext struct {
 }
 
 type filterStateValue struct {
-	value      string
-	transitive bool
+	value              string
+	sharedTransitively bool
 }
 
 // lookupMetadata returns the string at path in the endpoint's metadata. It
 // returns false if there is none or the transport socket does not pass
 // namespace through.
-func (e *forwardContext) lookupMetadata(namespace string, path ...string) (string, bool) {
+func (e *forwarderContext) lookupMetadata(namespace string, path ...string) (string, bool) {
 	if e.socket == nil || !e.socket.passesMetadata(namespace) {
 		return "", false
 	}
@@ -131,7 +131,7 @@ func (e *forwardContext) lookupMetadata(namespace string, path ...string) (strin
 // metadataString returns the string at path in the given namespace of m. It
 // returns false if there is no string at that path.
 func metadataString(m *corev3.Metadata, namespace string, path ...string) (string, bool) {
-	s, ok := filter.Walk(m.GetFilterMetadata()[namespace], path).GetKind().(*structpb.Value_StringValue)
+	s, ok := filter.ValueAtPath(m.GetFilterMetadata()[namespace], path).GetKind().(*structpb.Value_StringValue)
 	if !ok {
 		return "", false
 	}

@@ -47,10 +47,10 @@ func corruptResources(res Resources, seed uint64) {
 // FuzzCompile verifies that Compile does not panic on any input, and that every
 // chain that serves traffic has all the RBAC filters in its serialized form.
 func FuzzCompile(f *testing.F) {
-	for seed := range uint64(trialCount(300)) {
+	for seed := range uint64(randomCaseCount(300)) {
 		f.Add(seed, []byte{})
 	}
-	base := loadSamples(f)
+	base := loadSampleResources(f)
 	f.Fuzz(func(t *testing.T, seed uint64, raw []byte) {
 		res := Resources{
 			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),

@@ -13,43 +13,43 @@ const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.Htt
 // routeFields are the http_connection_manager fields that differ between
 // Services. istiod gives all Services on a port the same filters, tracing and
 // options, unless a policy targets one of them.
-var routeFields = fieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
+var hcmRouteFieldNumbers = fieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
 // sharedParts caches, by their serialized bytes, the parts that several chains
 // or clusters of one compilation have in common. Each compilation starts with
 // an empty cache, so the entries live only as long as the parts that use them.
-type sharedParts struct {
+type sharedCompileCache struct {
 	// managers holds each distinct http_connection_manager, compiled without
 	// its routes. All chains with that manager share its filters, loggers and
 	// tracer.
-	managers map[string]*chainCompiler
-	clusters map[string]*clusterBase
+	hcmCompilers map[string]*chainCompiler
+	clusters     map[string]*clusterBase
 	fieldSplitter
 }
 
-func newSharedParts() *sharedParts {
-	return &sharedParts{managers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
+func newSharedCompileCache() *sharedCompileCache {
+	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
 }
 
 // compileManager compiles the serialized http_connection_manager raw into the
 // chain. The chain receives a copy of the shared manager with its own routes.
-func (c *chainCompiler) compileManager(raw []byte) {
-	routeBytes, rest, err := c.reader.shared.split(raw, routeFields)
+func (c *chainCompiler) compileHCM(raw []byte) {
+	routeBytes, rest, err := c.dependencies.sharedCache.split(raw, hcmRouteFieldNumbers)
 	if err != nil {
-		c.fail("not a valid %s: %w", typeHCM, err)
+		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	m := c.reader.shared.managers[string(rest)]
+	m := c.dependencies.sharedCache.hcmCompilers[string(rest)]
 	if m == nil {
-		m = c.compileSharedManager(rest)
-		c.reader.shared.managers[string(rest)] = m
+		m = c.compileSharedHCM(rest)
+		c.dependencies.sharedCache.hcmCompilers[string(rest)] = m
 	}
 	c.chain.notes = append(c.chain.notes, m.chain.notes...)
 	c.chain.pendingResources = append(c.chain.pendingResources, m.chain.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.reader.inputs.resources = append(c.reader.inputs.resources, m.reader.inputs.resources...)
-	c.reader.inputs.pending = append(c.reader.inputs.pending, m.reader.inputs.pending...)
-	c.chain.usage = append(c.chain.usage, m.chain.usage...)
+	c.dependencies.inputs.resourceLookups = append(c.dependencies.inputs.resourceLookups, m.dependencies.inputs.resourceLookups...)
+	c.dependencies.inputs.pendingFilterResources = append(c.dependencies.inputs.pendingFilterResources, m.dependencies.inputs.pendingFilterResources...)
+	c.chain.fieldUsage = append(c.chain.fieldUsage, m.chain.fieldUsage...)
 	if m.chain.result.HTTP == nil {
 		return
 	}
@@ -57,10 +57,10 @@ func (c *chainCompiler) compileManager(raw []byte) {
 	c.chain.result.HTTP = &h
 	routes := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(routeBytes, routes); err != nil {
-		c.fail("not a valid %s: %w", typeHCM, err)
+		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.filterTypes, c.disabledFilters, c.planEntries = m.filterTypes, m.disabledFilters, m.planEntries
+	c.filterTypes, c.disabledFilters, c.recheckPlanEntries = m.filterTypes, m.disabledFilters, m.recheckPlanEntries
 	c.compileRoutes(routes, &h)
 	c.extraMessages = append(c.extraMessages, routes)
 }
@@ -68,18 +68,18 @@ func (c *chainCompiler) compileManager(raw []byte) {
 // compileSharedManager compiles a serialized http_connection_manager that has
 // no routes. It returns a new chainCompiler that holds the result along with
 // its errors, notes and field usage.
-func (c *chainCompiler) compileSharedManager(raw []byte) *chainCompiler {
+func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 	x := &chainCompiler{
-		anyDecoder: newAnyDecoder(), reader: &inputReader{resourceGraph: c.reader.resourceGraph},
+		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: c.dependencies.resourceGraph},
 		chain: &compiledChain{result: &compiled.Chain{}},
 	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {
-		x.fail("not a valid %s: %w", typeHCM, err)
+		x.addError("not a valid %s: %w", typeHCM, err)
 		return x
 	}
-	x.compileManagerOptions(manager)
-	x.chain.usage = []*fieldUsage{c.reader.counter.countFields(x.anyDecoder, append(x.extraMessages, manager)...)}
+	x.compileHCMOptions(manager)
+	x.chain.fieldUsage = []*fieldUsage{c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessages, manager)...)}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
 	x.anyDecoder, x.extraMessages = nil, nil

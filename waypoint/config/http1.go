@@ -24,7 +24,7 @@ func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.Ca
 		e, err := d.unpack(f.StatefulFormatter.GetTypedConfig())
 		if c, ok := e.Message.(*casev3.PreserveCaseFormatterConfig); ok && err == nil {
 			proper := casev3.PreserveCaseFormatterConfig_PROPER_CASE
-			return header.CaseFormat{Preserve: true, ProperCaseAdded: c.GetFormatterTypeOnEnvoyHeaders() == proper}
+			return header.CaseFormat{Preserve: true, ProperCaseAddedHeaders: c.GetFormatterTypeOnEnvoyHeaders() == proper}
 		}
 	}
 	return header.CaseFormat{}
@@ -33,11 +33,11 @@ func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.Ca
 // compileHTTP1Options compiles the options that change how HTTP/1.1 requests
 // are parsed.
 func (c *chainCompiler) compileHTTP1Options(o *corev3.Http1ProtocolOptions, h *compiled.HTTPManager) {
-	h.RejectAbsoluteURL = !xdsvalue.Or(o.GetAllowAbsoluteUrl(), true)
+	h.RejectAbsoluteURL = !xdsvalue.ValueOr(o.GetAllowAbsoluteUrl(), true)
 	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {
 		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: patterns})
 		if err != nil {
-			c.fail("http_protocol_options.ignore_http_11_upgrade: %w", err)
+			c.addError("http_protocol_options.ignore_http_11_upgrade: %w", err)
 		}
 		h.IgnoredUpgrades = &names
 	}

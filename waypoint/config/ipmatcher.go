@@ -15,11 +15,11 @@ import (
 
 const typeIPMatcher = "xds.type.matcher.v3.IPMatcher"
 
-var rangeMatchersField = fieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
+var rangeMatchersFieldNumber = fieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
 
 // A compiledRange is one compiled range matcher of an IPMatcher. istiod sends
 // one for each Service.
-type compiledRange struct {
+type compiledIPRange struct {
 	// raw is the cache key. Computing a digest of each range instead would take
 	// a fifth of the time needed to add a Service.
 	raw      string
@@ -28,7 +28,7 @@ type compiledRange struct {
 	// chainRefs lists the filter chains that the range's leaves name.
 	chainRefs  []chainRef
 	leafErrors []string
-	usage      *fieldUsage
+	fieldUsage *fieldUsage
 }
 
 // A chainRef is a filter chain name and the chain that it resolved to, which is
@@ -49,7 +49,7 @@ type prefixMatch struct {
 // rawIPMatcher returns the serialized IPMatcher in a, unwrapping a TypedStruct
 // if necessary.
 func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
-	if typeName(a.GetTypeUrl()) == typeIPMatcher {
+	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
 		return a.GetValue(), nil
 	}
 	ips, err := decodeAs(m.decoder, a, &matcherv3.IPMatcher{})
@@ -66,18 +66,18 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, er
 	if err != nil {
 		return nil, err
 	}
-	m.decoder.markCounted(packed)
-	all := make([]prefixMatch, 0, len(m.prevRanges.parts)+1)
+	m.decoder.skipInFieldCount(packed)
+	prefixMatches := make([]prefixMatch, 0, len(m.prevIPRanges.elements)+1)
 	var failed error
 	n := 0
-	rest, err := extractFields(raw, rangeMatchersField, func(_, one []byte) {
+	rest, err := extractFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
 		r := m.reuseOrCompileRange(one)
 		if r.err != nil && failed == nil {
 			failed = fmt.Errorf("range_matchers[%d]: %w", n, r.err)
 		}
 		m.leafErrors = append(m.leafErrors, r.leafErrors...)
-		m.usage = append(m.usage, r.usage)
-		all = append(all, r.prefixes...)
+		m.fieldUsage = append(m.fieldUsage, r.fieldUsage)
+		prefixMatches = append(prefixMatches, r.prefixes...)
 		n++
 	})
 	if err == nil {
@@ -87,19 +87,19 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, er
 			if n > 0 {
 				ips.RangeMatchers = append(ips.GetRangeMatchers(), &matcherv3.IPMatcher_IPRangeMatcher{})
 			}
-			m.usage = append(m.usage, m.counter.countFields(newAnyDecoder(), ips))
+			m.fieldUsage = append(m.fieldUsage, m.fieldCounter.countFields(newAnyDecoder(), ips))
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("not a valid %s: %w", typeIPMatcher, err)
 	}
-	return all, failed
+	return prefixMatches, failed
 }
 
 // reuseOrCompileRange returns the compiled form of the serialized range raw. It
 // reuses the previous compilation's result if that is still correct.
-func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledRange {
-	r := m.prevRanges.find(raw)
+func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledIPRange {
+	r := m.prevIPRanges.find(raw)
 	if r == nil || !m.chainRefsUnchanged(r) {
 		r = m.compileRange(raw)
 		r.raw = string(raw)
@@ -110,11 +110,11 @@ func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledRange {
 
 // chainRefsUnchanged reports whether the chain names in r still resolve to the
 // same chains.
-func (m *matcherCompiler) chainRefsUnchanged(r *compiledRange) bool {
+func (m *matcherCompiler) chainRefsUnchanged(r *compiledIPRange) bool {
 	for _, l := range r.chainRefs {
 		// If the chain is still in the listener and names are unique, its name
 		// must resolve to it.
-		if l.chain != nil && m.uniqueNames && l.chain.listener == m.listener {
+		if l.chain != nil && m.hasUniqueChainNames && l.chain.listener == m.listener {
 			continue
 		}
 		if m.chainsByName[l.name] != l.chain {
@@ -124,14 +124,14 @@ func (m *matcherCompiler) chainRefsUnchanged(r *compiledRange) bool {
 	return true
 }
 
-func (m *matcherCompiler) compileRange(raw []byte) *compiledRange {
+func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	one := &matcherv3.IPMatcher_IPRangeMatcher{}
 	if err := proto.Unmarshal(raw, one); err != nil {
-		return &compiledRange{err: err, usage: &fieldUsage{}}
+		return &compiledIPRange{err: err, fieldUsage: &fieldUsage{}}
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
-	r := &compiledRange{chainRefs: x.chainRefs, leafErrors: x.leafErrors, usage: m.counter.countFields(x.decoder, one)}
+	r := &compiledIPRange{chainRefs: x.chainRefs, leafErrors: x.leafErrors, fieldUsage: m.fieldCounter.countFields(x.decoder, one)}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)
 		if err != nil {
@@ -146,9 +146,9 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledRange {
 // buildExactTable is the fast path of [buildAddressTable] for single addresses,
 // which istiod sends for Services. It returns nil if all contains a wider
 // prefix or a duplicate address.
-func buildExactTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
-	out := compiled.NewAddressTable(len(all))
-	for _, r := range all {
+func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
+	out := compiled.NewAddressTable(len(prefixMatches))
+	for _, r := range prefixMatches {
 		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.ports, fallback)) {
 			return nil
 		}
@@ -159,17 +159,17 @@ func buildExactTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.
 // buildAddressTable builds the address table for the prefixes in all. The match
 // of each prefix falls back to the matches of the shorter, non-exclusive
 // prefixes that contain it, and finally to fallback.
-func buildAddressTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
-	if out := buildExactTable(all, fallback); out != nil {
+func buildAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
+	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out
 	}
 	// own is the merged match of all ranges with a given prefix. inherited is
 	// the match that longer prefixes fall back to, which omits exclusive
 	// ranges.
 	type matches struct{ own, inherited *compiled.PortMatch }
-	byPrefix := make(map[netip.Prefix]matches, len(all))
+	byPrefix := make(map[netip.Prefix]matches, len(prefixMatches))
 	var lengths []int
-	for _, r := range all {
+	for _, r := range prefixMatches {
 		l := byPrefix[r.prefix]
 		if l.own == nil || !r.exclusive {
 			l.own = mergePorts(l.own, r.ports)

@@ -32,7 +32,7 @@ const secretWaitTimeout = 15 * time.Second
 
 // lastGoodState records why a cluster uses its last good version instead of the
 // newest one.
-type lastGoodState struct {
+type lastGoodClusterState struct {
 	reason        error
 	activeSecrets []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
@@ -45,21 +45,21 @@ type lastGoodState struct {
 
 // isExpired reports whether the wait has timed out, so that the newest version
 // becomes active without its secrets.
-func (h *lastGoodState) isExpired() bool {
+func (h *lastGoodClusterState) isExpired() bool {
 	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
 }
 
 // selectClusterVersion returns the version of a cluster to activate. That is
 // the newest version b, unless b is unsupported or lacks secrets and the
 // previous version last is usable.
-func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase {
-	if last.template.ConfigErr != nil || g.disableLastGood {
+func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterBase {
+	if previous.template.ConfigErr != nil || g.disableLastGood {
 		return b
 	}
-	h := &lastGoodState{reason: b.template.ConfigErr, activeSecrets: last.activeSecrets()}
-	out := *last
+	h := &lastGoodClusterState{reason: b.template.ConfigErr, activeSecrets: previous.activeSecrets()}
+	out := *previous
 	if h.reason != nil {
-		if !out.adoptSecurity(b) {
+		if !out.adoptSecuritySettings(b) {
 			return b
 		}
 		h.activeSecrets = out.secrets
@@ -67,12 +67,12 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 		if h.reason = g.checkSecrets(b.secrets); h.reason == nil || g.checkSecrets(h.activeSecrets) != nil {
 			return b
 		}
-		if last.securityKey() != b.securityKey() {
+		if previous.securitySettingsKey() != b.securitySettingsKey() {
 			h.deadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if last.lastGood != nil && !last.lastGood.deadline.IsZero() {
-				h.deadline = last.lastGood.deadline
+			if previous.lastGood != nil && !previous.lastGood.deadline.IsZero() {
+				h.deadline = previous.lastGood.deadline
 			}
 			if h.isExpired() {
 				return b
@@ -80,7 +80,7 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 		}
 		h.awaitedSecrets = b.secrets
 	}
-	out.lastGood, out.usage = h, b.usage
+	out.lastGood, out.fieldUsage = h, b.fieldUsage
 	out.secrets = slices.Clone(h.activeSecrets)
 	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
@@ -92,14 +92,14 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 
 // adoptSecurity replaces the upstream security settings of b with those of
 // newest. It returns false if the settings of newest could not be compiled.
-func (b *clusterBase) adoptSecurity(newest *clusterBase) bool {
-	if newest.securityUnknown {
+func (b *clusterBase) adoptSecuritySettings(newest *clusterBase) bool {
+	if newest.securitySettingsUnknown {
 		return false
 	}
-	if b.securityKey() == newest.securityKey() {
+	if b.securitySettingsKey() == newest.securitySettingsKey() {
 		return true
 	}
-	b.defaultSocket, b.socketMatches = newest.defaultSocket, newest.socketMatches
+	b.defaultTransportSocket, b.socketMatches = newest.defaultTransportSocket, newest.socketMatches
 	b.secrets, b.template.SendsProxyHeader = newest.secrets, newest.template.SendsProxyHeader
 	b.template.AutoSNI, b.template.AutoSANValidation, b.template.SNIHeader = newest.template.AutoSNI,
 		newest.template.AutoSANValidation, newest.template.SNIHeader
@@ -114,7 +114,7 @@ func (b *clusterBase) adoptSecurity(newest *clusterBase) bool {
 // securityKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
-func (b *clusterBase) securityKey() string {
+func (b *clusterBase) securitySettingsKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
 		for i := range hops {
@@ -130,7 +130,7 @@ func (b *clusterBase) securityKey() string {
 	}
 	fmt.Fprint(&s, b.template.AutoSANValidation, b.template.AutoSNI && b.template.AutoSANValidation,
 		b.template.SNIHeader)
-	writeHops(b.defaultSocket.hops)
+	writeHops(b.defaultTransportSocket.hops)
 	for _, m := range b.socketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
 		writeHops(m.hops)
@@ -172,9 +172,9 @@ func (g *resourceGraph) isSecretWaitOver(b *clusterBase) bool {
 // NextDeadline returns when the next wait of a cluster for its secrets, or of a
 // warming chain, times out. The caller must compile again at that time. It
 // returns the zero time if nothing is waiting.
-func (c *Compiler) NextDeadline() time.Time {
+func (c *Compiler) NextWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline
-	for name := range c.awaitingSecrets {
+	for name := range c.clustersAwaitingSecrets {
 		if until := c.clusters[name].base.lastGood.deadline; !until.IsZero() && (next.IsZero() || until.Before(next)) {
 			next = until
 		}

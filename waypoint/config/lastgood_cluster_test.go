@@ -23,37 +23,37 @@ import (
 // uses its last good version. It returns that part.
 func requireLastGood(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
-	if len(r.Unapplied) != 1 || !r.Unapplied[0].UsesLastGood || r.Unapplied[0].Reason == "" {
-		t.Fatalf("behind: %+v", r.Unapplied)
+	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].UsesLastGood || r.UnappliedResources[0].Reason == "" {
+		t.Fatalf("behind: %+v", r.UnappliedResources)
 	}
-	return r.Unapplied[0]
+	return r.UnappliedResources[0]
 }
 
 // TestUnsupportedClusterKeepsLastGoodVersion verifies that a cluster with an
 // unsupported update keeps its previous version and still receives new
 // endpoints.
 func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
-	c, res := New(fakeOptions()), loadSamples(t)
+	c, res := New(fakeOptions()), loadSampleResources(t)
 	good, _ := c.Compile(res)
-	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{
 			ClusterType: &clusterv3.Cluster_CustomClusterType{Name: "typo"},
 		}
 	})
-	editResource(t, res.Endpoints, hello5000, &endpointv3.ClusterLoadAssignment{},
+	editResource(t, res.Endpoints, helloPort5000Name, &endpointv3.ClusterLoadAssignment{},
 		func(m *endpointv3.ClusterLoadAssignment) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[hello5000]; x.ConfigErr != nil || c.clusters[hello5000].base.discoveryType !=
-		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
+	if x := p.Clusters[helloPort5000Name]; x.ConfigErr != nil || c.clusters[helloPort5000Name].base.discoveryType !=
+		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloPort5000Name].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
-	if b := requireLastGood(t, report); b.TypeURL != TypeCluster || b.Name != hello5000 {
+	if b := requireLastGood(t, report); b.TypeURL != TypeCluster || b.Name != helloPort5000Name {
 		t.Errorf("%+v", b)
 	}
-	delete(res.Clusters, hello5000)
-	if p, report = c.Compile(res); p.Clusters[hello5000] != nil || len(report.Unapplied) > 0 {
+	delete(res.Clusters, helloPort5000Name)
+	if p, report = c.Compile(res); p.Clusters[helloPort5000Name] != nil || len(report.UnappliedResources) > 0 {
 		t.Error("a cluster that is deleted stays")
 	}
 }
@@ -69,9 +69,9 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		}
 		return nil
 	}
-	c, res := New(o), loadSamples(t)
+	c, res := New(o), loadSampleResources(t)
 	c.Compile(res)
-	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		tls := &corev3.TransportSocket{Name: "tls",
 			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
 				CommonTlsContext: &tlsv3.CommonTlsContext{
@@ -81,27 +81,27 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		m.TransportSocketMatches = append(m.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
-	p, report := c.CompileChanged(res, Changes{TypeCluster: {hello5000}}), c.Report()
+	p, report := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloPort5000Name}}), c.Report()
 	checkFaultsComplete(t, c)
 	if b := requireLastGood(t, report); !strings.Contains(b.Reason, "missing.pem") ||
-		p.Clusters[hello5000].ConfigErr != nil {
+		p.Clusters[helloPort5000Name].ConfigErr != nil {
 		t.Errorf("%+v", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
 		t.Error("nobody asks for the secret")
 	}
-	held := p.Clusters[hello5000]
-	if p = c.CompileChanged(res, Changes{}); p.Clusters[hello5000] != held {
+	held := p.Clusters[helloPort5000Name]
+	if p = c.CompileChanged(res, ResourceChanges{}); p.Clusters[helloPort5000Name] != held {
 		t.Error("it is compiled again though nothing has come")
 	}
 	available = true
-	p, report = c.CompileChanged(res, Changes{}), c.Report()
+	p, report = c.CompileChanged(res, ResourceChanges{}), c.Report()
 	checkFaultsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
-	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
-		p.Clusters[hello5000] == held {
-		t.Errorf("the secret has come: %+v", report.Unapplied)
+	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
+		p.Clusters[helloPort5000Name] == held {
+		t.Errorf("the secret has come: %+v", report.UnappliedResources)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")},
 	}
 	for _, name := range []string{"main_internal", "connect_terminate", "connect_originate"} {
-		c, res := New(fakeOptions()), loadSamples(t)
+		c, res := New(fakeOptions()), loadSampleResources(t)
 		c.Compile(res)
 		editResource(t, res.Listeners, name, &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 			l.ListenerFilters = append(l.ListenerFilters, typo)
@@ -124,10 +124,10 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
 			t.Errorf("%s: a waypoint that starts now gives something else: %s", name, firstDifference(want, got))
 		}
-		if !slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
+		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
 			return b.Name == name && b.NotifyIstiod && !b.UsesLastGood && strings.Contains(b.Reason, "typo")
 		}) {
-			t.Errorf("%s: %+v", name, report.Unapplied)
+			t.Errorf("%s: %+v", name, report.UnappliedResources)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 		}
 		return nil
 	}
-	c, res := New(o), loadSamples(t)
+	c, res := New(o), loadSampleResources(t)
 	c.Compile(res)
 	editResource(t, res.Clusters, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{Name: "tls",
@@ -155,19 +155,19 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 				}})}}
 	})
 	trusts := func(p *compiled.Config) []string {
-		for _, h := range p.Clusters[hello5000].Endpoints[0].Hops {
+		for _, h := range p.Clusters[helloPort5000Name].Endpoints[0].Hops {
 			if h.TLS != nil {
 				return tlsSecretNames(h.TLS.Context)
 			}
 		}
 		return nil
 	}
-	p := c.CompileChanged(res, Changes{TypeCluster: {"connect_originate"}})
+	p := c.CompileChanged(res, ResourceChanges{TypeCluster: {"connect_originate"}})
 	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
 		t.Errorf("before the secret is there, the tunnel needs %v", got)
 	}
 	available = true
-	if p = c.CompileChanged(res, Changes{}); !slices.Equal(trusts(p), []string{"new-root"}) {
+	if p = c.CompileChanged(res, ResourceChanges{}); !slices.Equal(trusts(p), []string{"new-root"}) {
 		t.Errorf("the secret has come, and the tunnel needs %v", trusts(p))
 	}
 }
@@ -175,7 +175,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 // setClientCertificate makes the hello5000 cluster originate TLS with the
 // client certificate in the named secret.
 func setClientCertificate(t *testing.T, res Resources, certificate string) {
-	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: certificate}},
 			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{
@@ -198,7 +198,7 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 // lastHopSecrets returns the secrets that the last hop to the first hello5000
 // endpoint needs. It returns nil if that hop is not TLS.
 func lastHopSecrets(p *compiled.Config) []string {
-	hops := p.Clusters[hello5000].Endpoints[0].Hops
+	hops := p.Clusters[helloPort5000Name].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return tlsSecretNames(t.Context)
 	}
@@ -217,35 +217,35 @@ func TestSecretWaitTimesOut(t *testing.T) {
 			}
 			return nil
 		}
-		c, res := New(o), loadSamples(t)
+		c, res := New(o), loadSampleResources(t)
 		c.Compile(res)
 		push := func() *compiled.Config {
-			p := c.CompileChanged(res, Changes{TypeCluster: {hello5000}})
+			p := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloPort5000Name}})
 			return p
 		}
 		setClientCertificate(t, res, "missing")
 		if got := lastHopSecrets(push()); got != nil {
 			t.Errorf("at once: %v", got)
 		}
-		wait := time.Until(c.NextDeadline())
+		wait := time.Until(c.NextWaitDeadline())
 		time.Sleep(wait / 2)
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
-		if time.Sleep(wait / 2); !c.NextDeadline().Equal(time.Now()) {
-			t.Errorf("the wait ends in %v", time.Until(c.NextDeadline()))
+		if time.Sleep(wait / 2); !c.NextWaitDeadline().Equal(time.Now()) {
+			t.Errorf("the wait ends in %v", time.Until(c.NextWaitDeadline()))
 		}
-		if p := c.CompileChanged(res, Changes{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) ||
+		if p := c.CompileChanged(res, ResourceChanges{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
 			t.Errorf("after %v: %v", wait, lastHopSecrets(p))
 		}
-		if !c.NextDeadline().IsZero() {
+		if !c.NextWaitDeadline().IsZero() {
 			t.Error("something still waits")
 		}
 		setClientCertificate(t, res, "there")
 		push()
 		setClientCertificate(t, res, "missing")
-		if got := lastHopSecrets(push()); !slices.Equal(got, []string{"there"}) || !c.NextDeadline().IsZero() {
-			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextDeadline())
+		if got := lastHopSecrets(push()); !slices.Equal(got, []string{"there"}) || !c.NextWaitDeadline().IsZero() {
+			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextWaitDeadline())
 		}
 	})
 }
@@ -253,25 +253,25 @@ func TestSecretWaitTimesOut(t *testing.T) {
 // TestLastGoodClusterUsesNewestTLS verifies that a cluster that keeps its last
 // good version still adopts the newest security settings.
 func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
-	c, res := New(fakeOptions()), loadSamples(t)
+	c, res := New(fakeOptions()), loadSampleResources(t)
 	c.Compile(res)
 	setClientCertificate(t, res, "there")
-	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
 	if requireLastGood(t, report); !slices.Equal(lastHopSecrets(p), []string{"there"}) ||
-		p.Clusters[hello5000].ConfigErr != nil {
-		t.Errorf("%v, refused %v", lastHopSecrets(p), p.Clusters[hello5000].ConfigErr)
+		p.Clusters[helloPort5000Name].ConfigErr != nil {
+		t.Errorf("%v, refused %v", lastHopSecrets(p), p.Clusters[helloPort5000Name].ConfigErr)
 	}
-	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+	editResource(t, res.Clusters, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{
 			Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{
 				TypedConfig: emptyTypedStruct(t, "example.com.Typo"),
 			},
 		}
 	})
-	if p, _ = c.Compile(res); p.Clusters[hello5000].ConfigErr == nil {
+	if p, _ = c.Compile(res); p.Clusters[helloPort5000Name].ConfigErr == nil {
 		t.Error("nobody knows what the endpoints are to be spoken to with, and yet they are")
 	}
 }

@@ -39,7 +39,7 @@ import (
 // of the chain, or nil.
 func (g *resourceGraph) finishChain(ch, last *compiledChain) {
 	if last != nil {
-		if ch.invalid {
+		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
 		}
 		ch.everServed = last.everServed || errors.Join(last.result.ConfigErr, last.routeErr) == nil
@@ -62,16 +62,16 @@ type lastGoodRoutes struct {
 // applyLastGoodRoutes recompiles the invalid chain ch with its last valid
 // routes, if that is safe. last is the previous chain with the same name.
 func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
-	good := last.lastGood.routeConfig()
-	if !last.invalid {
-		_, m := decodeChainManager(last.raw)
+	good := last.lastGoodRoutes.routeConfig()
+	if !last.failedValidation {
+		_, m := decodeChainAndHCM(last.raw)
 		good = m.GetRouteConfig()
 	}
-	fc, m := decodeChainManager(ch.raw)
+	fc, m := decodeChainAndHCM(ch.raw)
 	if g.disableLastGood || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
-	ch.lastGood = &lastGoodRoutes{config: good}
+	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
 	rc := g.revertInvalidRoutes(good, m.GetRouteConfig())
 	if rc == nil {
 		return
@@ -89,7 +89,7 @@ func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 	if x.result.ConfigErr != nil {
 		return
 	}
-	x.raw, x.invalid, x.lastGood = ch.raw, true, &lastGoodRoutes{good, ch.result.ConfigErr}
+	x.raw, x.failedValidation, x.lastGoodRoutes = ch.raw, true, &lastGoodRoutes{good, ch.result.ConfigErr}
 	*ch = *x
 }
 
@@ -102,7 +102,7 @@ func (h *lastGoodRoutes) routeConfig() *routev3.RouteConfiguration {
 
 // decodeChainManager decodes a serialized filter chain and its terminal
 // http_connection_manager. It returns nil, nil if the chain has no such filter.
-func decodeChainManager(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnectionManager) {
+func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnectionManager) {
 	fc, err := decodeChain(chain)
 	if err != nil || len(fc.GetFilters()) == 0 {
 		return nil, nil
@@ -130,7 +130,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 			switch ok := isValidMessage(r); {
 			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && onlyMatchDiffers(r, before[0])):
 				r, before = before[0], before[1:]
-			case !ok && g.canNeverDeny(r):
+			case !ok && g.routeCannotDeny(r):
 				continue
 			case !ok || r.GetDirectResponse() == nil:
 				return nil
@@ -155,11 +155,11 @@ func onlyMatchDiffers(a, b *routev3.Route) bool {
 
 // canNeverDeny reports whether r only forwards requests. Such a route has no
 // rate limit, no per-filter configuration and no field that fails closed.
-func (g *resourceGraph) canNeverDeny(r *routev3.Route) bool {
+func (g *resourceGraph) routeCannotDeny(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(g.counter.countFields(newAnyDecoder(), r).unsupported, func(f fieldOccurrence) bool {
+	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupported, func(f unsupportedFieldUse) bool {
 		return f.Class == xdsfields.FailClosed
 	})
 }

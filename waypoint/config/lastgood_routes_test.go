@@ -28,12 +28,12 @@ type pushSimulator struct {
 }
 
 func newPushSimulator(t *testing.T) *pushSimulator {
-	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSamples(t)}
+	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSampleResources(t)}
 }
 
 // editManager applies change to the connection manager of the named chain of
 // main_internal.
-func (p *pushSimulator) editManager(chain string, change func(*hcmv3.HttpConnectionManager)) {
+func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()
 	found := false
 	editResource(p.t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
@@ -118,7 +118,7 @@ var invalidRegexMatch = &routev3.RouteMatch{
 func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch,
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: hello5000}}}}
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: helloPort5000Name}}}}
 	for _, c := range change {
 		c(r)
 	}
@@ -164,37 +164,37 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editManager(hello5000, x.change)
+			p.editHCM(helloPort5000Name, x.change)
 			other := "inbound-vip|7000|http|helloworld.default.svc.cluster.local"
-			p.editManager(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
+			p.editHCM(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 			chains, report := p.compile()
 			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
 			fresh.compile()
-			if got, want := dumpConfig(p.compiler.latest), dumpConfig(fresh.compiler.latest); got != want {
+			if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(fresh.compiler.latestConfig); got != want {
 				t.Error("a waypoint that starts now gives something else: " + firstDifference(want, got))
 			}
 			serves := all
 			switch {
-			case chains[hello5000].ConfigErr != nil:
+			case chains[helloPort5000Name].ConfigErr != nil:
 				serves = none
-			case len(report.Unapplied) > 0:
+			case len(report.UnappliedResources) > 0:
 				serves = some
 			}
 			if serves != x.serves {
-				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.Unapplied)
+				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.UnappliedResources)
 			}
 			if serves != all {
-				if b := report.Unapplied; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod ||
-					!strings.Contains(b[0].Resource, hello5000) || b[0].Reason == "" {
+				if b := report.UnappliedResources; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod ||
+					!strings.Contains(b[0].Resource, helloPort5000Name) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
 			}
 			if chains[other].HTTP.ServerName != "new" {
 				t.Error("another service is held back")
 			}
-			p.res = loadSamples(t)
-			if chains, report = p.compile(); chains[hello5000].ConfigErr != nil || len(report.Unapplied) > 0 {
-				t.Errorf("it is taken back, and still %+v", report.Unapplied)
+			p.res = loadSampleResources(t)
+			if chains, report = p.compile(); chains[helloPort5000Name].ConfigErr != nil || len(report.UnappliedResources) > 0 {
+				t.Errorf("it is taken back, and still %+v", report.UnappliedResources)
 			}
 		})
 	}
@@ -272,43 +272,43 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editManager(hello5000, x.change)
+			p.editHCM(helloPort5000Name, x.change)
 			chains, report := p.compile()
-			if len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood != (x.equivalent != nil) ||
-				!report.Unapplied[0].NotifyIstiod {
-				t.Errorf("the report has %+v", report.Unapplied)
+			if len(report.UnappliedResources) != 1 || report.UnappliedResources[0].UsesLastGood != (x.equivalent != nil) ||
+				!report.UnappliedResources[0].NotifyIstiod {
+				t.Errorf("the report has %+v", report.UnappliedResources)
 			}
 			if x.equivalent == nil {
-				if chains[hello5000].ConfigErr == nil {
+				if chains[helloPort5000Name].ConfigErr == nil {
 					t.Error("it serves")
 				}
 			} else {
 				want := newPushSimulator(t)
-				want.editManager(hello5000, x.equivalent)
+				want.editHCM(helloPort5000Name, x.equivalent)
 				want.compile()
-				if got, want := dumpConfig(p.compiler.latest), dumpConfig(want.compiler.latest); got != want {
+				if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(want.compiler.latestConfig); got != want {
 					t.Error(firstDifference(want, got))
 				}
-				held := chains[hello5000]
-				p.editManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
+				held := chains[helloPort5000Name]
+				p.editHCM("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
-				if chains, _ = p.compile(); chains[hello5000] != held {
+				if chains, _ = p.compile(); chains[helloPort5000Name] != held {
 					t.Error("a push that is about others changes it")
 				}
-				p.editManager(hello5000, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
-				if chains, _ = p.compile(); chains[hello5000].ConfigErr != nil ||
-					chains[hello5000].HTTP.ServerName != "newer" {
+				p.editHCM(helloPort5000Name, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
+				if chains, _ = p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
+					chains[helloPort5000Name].HTTP.ServerName != "newer" {
 					t.Error("the next push with the same mistake takes it down, or is not in force")
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
-			if chains, report := fresh.compile(); chains[hello5000].ConfigErr == nil || len(report.Unapplied) != 1 ||
-				report.Unapplied[0].UsesLastGood {
-				t.Errorf("a new replica serves it: %+v", report.Unapplied)
+			if chains, report := fresh.compile(); chains[helloPort5000Name].ConfigErr == nil || len(report.UnappliedResources) != 1 ||
+				report.UnappliedResources[0].UsesLastGood {
+				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
 			}
-			p.res = loadSamples(t)
-			if chains, report := p.compile(); chains[hello5000].ConfigErr != nil || len(report.Unapplied) > 0 {
-				t.Errorf("the mistake is taken back, and still %+v", report.Unapplied)
+			p.res = loadSampleResources(t)
+			if chains, report := p.compile(); chains[helloPort5000Name].ConfigErr != nil || len(report.UnappliedResources) > 0 {
+				t.Errorf("the mistake is taken back, and still %+v", report.UnappliedResources)
 			}
 		})
 	}
@@ -320,22 +320,22 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p := newPushSimulator(t)
 	p.compile()
-	p.editManager(hello5000, prependRoutes(invalidRegexRoute()))
+	p.editHCM(helloPort5000Name, prependRoutes(invalidRegexRoute()))
 	broken := p.res.Listeners["main_internal"]
-	if chains, _ := p.compile(); chains[hello5000].ConfigErr != nil {
+	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr != nil {
 		t.Fatal("nothing is held")
 	}
 	editResource(t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool {
-			return fc.GetName() == hello5000
+			return fc.GetName() == helloPort5000Name
 		})
 	})
-	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied,
+	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
 		func(b UnappliedResource) bool { return b.UsesLastGood }) {
-		t.Errorf("it is still there: %+v", report.Unapplied)
+		t.Errorf("it is still there: %+v", report.UnappliedResources)
 	}
 	p.res.Listeners["main_internal"] = broken
-	if chains, _ := p.compile(); chains[hello5000].ConfigErr == nil {
+	if chains, _ := p.compile(); chains[helloPort5000Name].ConfigErr == nil {
 		t.Error("a chain that was deleted serves again")
 	}
 }

@@ -38,7 +38,7 @@ func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig
 		MaglevTableSize: 65537, // Envoy's default
 	}
 	common := c.GetCommonLbConfig()
-	lb.PanicThreshold = xdsvalue.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
+	lb.PanicThreshold = xdsvalue.ValueOr(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
 	lb.LocalityWeighted = common.GetLocalityWeightedLbConfig() != nil
 	if p := c.GetLoadBalancingPolicy(); p != nil {
 		return lb, d.compileLBPolicyList(&lb, p, false)
@@ -63,9 +63,9 @@ func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig
 	default:
 		notes = append(notes, lbFallbackNote("lb_policy", c.GetLbPolicy()))
 	}
-	lb.ChoiceCount = xdsvalue.Or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
-	lb.MinRingSize = xdsvalue.Or(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
-	lb.MaglevTableSize = xdsvalue.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTableSize)
+	lb.ChoiceCount = xdsvalue.ValueOr(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
+	lb.MinRingSize = xdsvalue.ValueOr(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
+	lb.MaglevTableSize = xdsvalue.ValueOr(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTableSize)
 	return lb, notes
 }
 
@@ -83,17 +83,17 @@ func (d *anyDecoder) compileLBPolicyList(
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.markCounted(a)
+			d.skipInFieldCount(a)
 			continue
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
 		notes = append(notes, more...)
 		if found = ok; !ok {
-			if unknown = typeName(a.GetTypeUrl()); typedStructTypes[unknown] {
+			if unknown = messageNameFromURL(a.GetTypeUrl()); typedStructTypes[unknown] {
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.Type
 			}
-			d.markCounted(a)
+			d.skipInFieldCount(a)
 		}
 	}
 	if !found {
@@ -125,7 +125,7 @@ func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nes
 		weighted(m.GetLocalityLbConfig())
 	case *leastv3.LeastRequest:
 		lb.Policy = compiled.LeastRequest
-		lb.ChoiceCount = xdsvalue.Or(m.GetChoiceCount(), lb.ChoiceCount)
+		lb.ChoiceCount = xdsvalue.ValueOr(m.GetChoiceCount(), lb.ChoiceCount)
 		setSlowStart(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *randomv3.Random:
@@ -133,11 +133,11 @@ func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nes
 		weighted(m.GetLocalityLbConfig())
 	case *ringv3.RingHash:
 		lb.Policy = compiled.RingHash
-		lb.MinRingSize = xdsvalue.Or(m.GetMinimumRingSize(), lb.MinRingSize)
+		lb.MinRingSize = xdsvalue.ValueOr(m.GetMinimumRingSize(), lb.MinRingSize)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *maglevv3.Maglev:
 		lb.Policy = compiled.Maglev
-		lb.MaglevTableSize = xdsvalue.Or(m.GetTableSize(), lb.MaglevTableSize)
+		lb.MaglevTableSize = xdsvalue.ValueOr(m.GetTableSize(), lb.MaglevTableSize)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *providedv3.ClusterProvided:
 		lb.Policy = compiled.ClusterProvided
@@ -162,10 +162,10 @@ func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nes
 // and fills in Envoy's defaults.
 func compileLoadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReportConfig {
 	return &compiled.LoadReportConfig{
-		Blackout:     xdsvalue.Duration(m.GetBlackoutPeriod(), 10*time.Second),
-		Expiration:   xdsvalue.Duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
-		Update:       max(xdsvalue.Duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
-		ErrorPenalty: max(float64(xdsvalue.Or(m.GetErrorUtilizationPenalty(), 1)), 0),
+		Blackout:     xdsvalue.DurationOr(m.GetBlackoutPeriod(), 10*time.Second),
+		Expiration:   xdsvalue.DurationOr(m.GetWeightExpirationPeriod(), 3*time.Minute),
+		Update:       max(xdsvalue.DurationOr(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
+		ErrorPenalty: max(float64(xdsvalue.ValueOr(m.GetErrorUtilizationPenalty(), 1)), 0),
 		Metrics:      m.GetMetricNamesForComputingUtilization(),
 	}
 }
@@ -179,7 +179,7 @@ func compileSlowStart(
 		return nil
 	}
 	s := &compiled.SlowStart{
-		Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(minWeight, 10)/100, 0), 1),
+		Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.ValueOr(minWeight, 10)/100, 0), 1),
 	}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a

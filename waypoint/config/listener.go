@@ -20,18 +20,18 @@ import (
 // A compiledListener is a compiled Listener with its filter chains. A tunnel
 // forwarder has a forwarder instead of chains.
 type compiledListener struct {
-	rawParts     [][]byte // the serialized Listener
+	rawChunks    [][]byte // the serialized Listener
 	chains       []*compiledChain
 	faultyChains []*compiledChain // the chains whose hasFaults is true
 
 	// socket is set for a listener with an address, and internal for a listener
 	// that selects chains for tunnels. Both are set if the Listener could not
 	// be decoded.
-	socket   *compiled.Listener
-	internal *compiled.InternalListener
-	ipRanges []*compiledRange // the matcher's IP ranges, for reuse
-	usage    []*fieldUsage
-	notes    []string
+	socketListener   *compiled.Listener
+	internalListener *compiled.InternalListener
+	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
+	fieldUsage       []*fieldUsage
+	notes            []string
 
 	unresolvedForwarder *tunnelForwarder // destination cluster not resolved
 	forwarder           *tunnelForwarder // destination cluster resolved
@@ -45,22 +45,22 @@ func (l *compiledListener) configErr() error {
 	switch {
 	case l.unresolvedForwarder != nil:
 		return l.unresolvedForwarder.err
-	case l.internal != nil:
-		return l.internal.ConfigErr
+	case l.internalListener != nil:
+		return l.internalListener.ConfigErr
 	}
-	return l.socket.ConfigErr
+	return l.socketListener.ConfigErr
 }
 
 // compileListener compiles the Listener r and its chains. It reuses the
 // unchanged parts of old, the previous version, which may be nil.
 func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
-		rawParts: r.rawParts(), everServed: old != nil && (old.everServed || old.configErr() == nil),
+		rawChunks: r.rawChunks(), everServed: old != nil && (old.everServed || old.configErr() == nil),
 	}
 	l, chains, err := r.takeListener()
 	if err != nil { // the kind is unknown, so fail both
-		out.socket = &compiled.Listener{Name: name, ConfigErr: err}
-		out.internal = &compiled.InternalListener{Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err}
+		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
+		out.internalListener = &compiled.InternalListener{Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err}
 		return out
 	}
 	c := &listenerCompiler{anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previous: old}
@@ -100,8 +100,8 @@ func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 		return false
 	}
 	p := c.compileForwarder(c.listener, fc, c.opt.Baggage)
-	c.result.usage = []*fieldUsage{c.counter.countFields(c.anyDecoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr, failClosedError(c.result.usage...)); err != nil && p.err == nil {
+	c.result.fieldUsage = []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, c.listener, fc)}
+	if err := errors.Join(chain.validationErr, failClosedError(c.result.fieldUsage...)); err != nil && p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
 	c.result.unresolvedForwarder = p
@@ -111,8 +111,8 @@ func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 // compileChains compiles the listener's filter_chains, reusing those that have
 // not changed.
 func (c *listenerCompiler) compileChains(fields []rawChain) {
-	before := prevIndex[compiledChain]{
-		parts: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+	before := prevVersionIndex[compiledChain]{
+		elements: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
 	}
 	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
@@ -214,8 +214,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socket, c.result.usage = out, []*fieldUsage{c.counter.countFields(c.anyDecoder, l)}
-	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.usage...))...)
+	c.result.socketListener, c.result.fieldUsage = out, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)}
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -238,7 +238,7 @@ const defaultInspectTimeout = 15 * time.Second
 func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
 	out := &compiled.InternalListener{
 		Name:              l.GetName(),
-		InspectTimeout:    xdsvalue.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
+		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
 		AccessLogs:        logs,
@@ -253,8 +253,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	m := &matcherCompiler{
 		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out,
 		chainsByName: make(map[string]*compiledChain, len(chains)),
-		prevRanges: prevIndex[compiledRange]{
-			parts: c.previous.ipRanges, keyOf: func(r *compiledRange) string { return r.raw },
+		prevIPRanges: prevVersionIndex[compiledIPRange]{
+			elements: c.previous.ipRanges, keyOf: func(r *compiledIPRange) string { return r.raw },
 		},
 	}
 	matched := 0
@@ -275,7 +275,7 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	switch {
 	case l.GetFilterChainMatcher() != nil:
-		m.uniqueNames = len(m.chainsByName) == len(chains)
+		m.hasUniqueChainNames = len(m.chainsByName) == len(chains)
 		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
 		slices.Sort(m.leafErrors) // collected in map order
 	case matched > 0:
@@ -292,10 +292,10 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	if out.Addresses == nil {
 		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.result.internal, c.result.ipRanges = out, m.ipRanges
-	c.result.usage = slices.Concat(m.usage, []*fieldUsage{c.counter.countFields(c.anyDecoder, l)})
+	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
+	c.result.fieldUsage = slices.Concat(m.fieldUsage, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)})
 	c.result.notes = append(c.result.notes, m.leafErrors...)
-	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.usage...))...)
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
 }
 
 func catchAllMatch(ch *compiledChain) *compiled.PortMatch {

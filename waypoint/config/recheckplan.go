@@ -18,13 +18,13 @@ import (
 
 // A filterRole specifies how a change to a filter affects in-flight requests.
 // See package recheck.
-type filterRole uint8
+type filterRecheckRole uint8
 
 const (
 	// roleGuard is for a filter that can deny a request based on its
 	// attributes. It is the default, so that a newly implemented filter is
 	// safe.
-	roleGuard filterRole = iota
+	roleGuard filterRecheckRole = iota
 	// roleTransformer is for a filter that changes attributes that a later
 	// policy or guard can read.
 	roleTransformer
@@ -35,7 +35,7 @@ const (
 )
 
 // roleOf returns the role of a filter by the type of its configuration.
-func roleOf(configType string) filterRole {
+func recheckRoleForType(configType string) filterRecheckRole {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
 		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
@@ -70,16 +70,16 @@ func roleOf(configType string) filterRole {
 }
 
 // A planEntry is a compiled filter as a [recheck.Plan] sees it.
-type planEntry struct {
-	key    recheck.Key
-	role   filterRole
+type recheckPlanEntry struct {
+	key    recheck.FilterConfigKey
+	role   filterRecheckRole
 	policy filter.Policy // nil unless the filter can be evaluated again
 }
 
 // newPlanEntry describes the filter f, which was compiled from e. packed is the
 // serialized form of e.
-func newPlanEntry(f any, e decodedAny, packed *anypb.Any) planEntry {
-	entry := planEntry{role: roleOf(e.Type)}
+func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntry {
+	entry := recheckPlanEntry{role: recheckRoleForType(e.Type)}
 	if _, ok := f.(filter.Passive); ok {
 		entry.role = rolePassive
 	}
@@ -105,15 +105,15 @@ func newPlanEntry(f any, e decodedAny, packed *anypb.Any) planEntry {
 }
 
 // addTo appends the filter to a plan and reports whether it is a stage.
-func (e planEntry) addTo(p *recheck.Plan) (isStage bool) {
+func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	if e.policy != nil {
 		p.AddPolicy(e.key, e.policy)
 	}
 	switch e.role {
 	case roleGuard:
-		p.AddGuard(e.key)
+		p.AddRejectingFilter(e.key)
 	case roleTransformer:
-		p.AddTransformer(e.key)
+		p.AddMutatingFilter(e.key)
 	case rolePassive:
 	}
 	return e.role != rolePassive
@@ -125,31 +125,31 @@ func (e planEntry) addTo(p *recheck.Plan) (isStage bool) {
 // No route is matched after a push, so the per-route configuration of a filter
 // counts as part of the filter's own. An RBAC filter that depends on the route
 // cannot be evaluated again, and counts as a guard.
-func (c *chainCompiler) planRoutes(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
-	if len(c.disabledFilters) == 0 && len(c.perRouteNames) == 0 {
+func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
+	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.Plan), slices.Clone(h.Filters)
-	for i, entry := range c.planEntries {
+	h.RecheckPlan, h.Filters = new(recheck.FilterPlan), slices.Clone(h.Filters)
+	for i, entry := range c.recheckPlanEntries {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
-		if off && !c.toggledFilters[name] {
+		if off && !c.routeToggledFilters[name] {
 			continue
 		}
-		if c.perRouteNames[name] && (entry.role != rolePassive || entry.policy != nil) {
+		if c.perRouteFilterNames[name] && (entry.role != rolePassive || entry.policy != nil) {
 			if entry.policy != nil {
 				entry.policy, entry.role = nil, roleGuard
 			}
-			entry.key = keyWithRoutes(entry.key, name, off, rc)
+			entry.key = recheckKeyWithRoutes(entry.key, name, off, rc)
 		}
-		h.Filters[i].IsRecheckStage = entry.addTo(h.RecheckPlan)
+		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
 	}
 }
 
 // keyWithRoutes extends the key of the named filter with its per-route
 // configuration, and with the conditions under which that applies. Routes that
 // do not mention the filter leave the key unchanged.
-func keyWithRoutes(key recheck.Key, name string, off bool, rc *routev3.RouteConfiguration) recheck.Key {
+func recheckKeyWithRoutes(key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration) recheck.FilterConfigKey {
 	h := sha256.New()
 	hashBytes(h, key[:])
 	if off {

@@ -30,13 +30,13 @@ type Resource struct {
 	// Compiler has seen it. Compiled Configs do not refer to it.
 	RawFields [][]byte
 
-	splitListener   *listenerParts  // set by a Checker for a listener
-	splitAssignment *lazyAssignment // set by a Checker for a large assignment
+	splitListener   *splitListenerResult // set by a Checker for a listener
+	splitAssignment *lazyLoadAssignment  // set by a Checker for a large assignment
 }
 
 // rawParts returns the serialized message as one or more slices, each of which
 // contains whole fields.
-func (r Resource) rawParts() [][]byte {
+func (r Resource) rawChunks() [][]byte {
 	if r.RawFields != nil {
 		return r.RawFields
 	}
@@ -98,7 +98,7 @@ func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[
 
 // equalParts reports whether two serialized messages are split in the same way
 // and have equal parts.
-func equalParts(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
+func equalChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decodeResource unmarshals r into the message into, and returns that message.
 func decodeResource[T proto.Message](r Resource, into T) (T, error) {

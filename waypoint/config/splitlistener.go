@@ -10,12 +10,12 @@ import (
 )
 
 // filterChainsField is the protobuf field number of Listener.filter_chains.
-var filterChainsField = fieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
+var filterChainsFieldNumber = fieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
 // A rawChain is one serialized filter chain within a serialized listener.
 type rawChain struct {
-	wireField []byte // includes the tag and length
-	prefixLen int    // size of the tag and length
+	wireField        []byte // includes the tag and length
+	tagAndLengthSize int    // size of the tag and length
 	// nameHash and valid are set by a Checker. nameHash is the hash of the
 	// chain's name.
 	nameHash uint64
@@ -25,7 +25,7 @@ type rawChain struct {
 	validationErr error
 }
 
-func (c *rawChain) message() []byte { return c.wireField[c.prefixLen:] }
+func (c *rawChain) message() []byte { return c.wireField[c.tagAndLengthSize:] }
 
 // splitListener decodes a listener except for its filter chains, which it
 // returns in serialized form without copying them. With 10,000 Services, one
@@ -46,8 +46,8 @@ func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []ra
 			chains, old = append(chains, old[k]), old[k+1:]
 			continue
 		}
-		rest, err := extractFields(part, filterChainsField, func(field, chain []byte) {
-			chains = append(chains, rawChain{wireField: field, prefixLen: len(field) - len(chain)})
+		rest, err := extractFields(part, filterChainsFieldNumber, func(field, chain []byte) {
+			chains = append(chains, rawChain{wireField: field, tagAndLengthSize: len(field) - len(chain)})
 		})
 		if err == nil {
 			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(rest, l)
@@ -60,13 +60,13 @@ func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []ra
 }
 
 // chainNameField is the protobuf field number of FilterChain.name.
-var chainNameField = fieldNumbers(&listenerv3.FilterChain{}, "name")[0]
+var chainNameFieldNumber = fieldNumbers(&listenerv3.FilterChain{}, "name")[0]
 
 // chainName returns the name of the serialized filter chain raw without
 // decoding the rest.
 func chainName(raw []byte) (name []byte) {
 	_ = ForEachWireField(raw, func(f WireField) { // errors are reported when decoding
-		if f.Number == chainNameField && f.Value != nil {
+		if f.Number == chainNameFieldNumber && f.Value != nil {
 			name = f.Value
 		}
 	})
@@ -83,7 +83,7 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 
 // listenerParts is a listener as a Checker has split it. The compiler, and the
 // Checker for the next version, use it to avoid splitting again.
-type listenerParts struct {
+type splitListenerResult struct {
 	listener *listenerv3.Listener // without chains; nil once compiled
 	chains   []rawChain
 }
@@ -98,7 +98,7 @@ func (r Resource) takeListener() (*listenerv3.Listener, []rawChain, error) {
 		r.splitListener.listener = nil
 		return l, r.splitListener.chains, nil
 	}
-	l, chains, err := splitListener(r.rawParts(), nil)
+	l, chains, err := splitListener(r.rawChunks(), nil)
 	if err != nil {
 		err = fmt.Errorf("not a valid Listener: %w", err)
 	}

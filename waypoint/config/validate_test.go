@@ -11,10 +11,10 @@ import (
 )
 
 func TestSamplesAreValid(t *testing.T) {
-	res := loadSamples(t)
+	res := loadSampleResources(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.ByType(typeURL, false) {
-			if problems := NewChecker().checkRaw(typeURL, name, r.Raw); len(problems) > 0 {
+			if problems := NewChecker().checkSerializedResource(typeURL, name, r.Raw); len(problems) > 0 {
 				t.Errorf("%s: %v", name, problems)
 			}
 		}
@@ -90,7 +90,7 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 			t.Fatalf("%s: %v", tc.in, err)
 		}
 		var got []string
-		for _, p := range NewChecker().checkRaw(a.GetTypeUrl(), "res", a.GetValue()) {
+		for _, p := range NewChecker().checkSerializedResource(a.GetTypeUrl(), "res", a.GetValue()) {
 			got = append(got, p.Error())
 		}
 		slices.Sort(got)
@@ -102,20 +102,20 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 }
 
 func TestResourceNameMismatchIsRejected(t *testing.T) {
-	res := loadSamples(t)
+	res := loadSampleResources(t)
 	for typeURL, name := range map[string]string{
-		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000,
+		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloPort5000Name,
 	} {
 		raw := res.ByType(typeURL, false)[name].Raw
-		if got := formatErrors(NewChecker().checkRaw(typeURL, "other", raw)); !strings.Contains(got,
+		if got := formatErrors(NewChecker().checkSerializedResource(typeURL, "other", raw)); !strings.Contains(got,
 			`the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
-	if len(NewChecker().checkRaw(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
+	if len(NewChecker().checkSerializedResource(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
 		t.Error("a cluster is a valid listener")
 	}
-	if len(NewChecker().checkRaw(TypeCluster, "x", nil)) == 0 {
+	if len(NewChecker().checkSerializedResource(TypeCluster, "x", nil)) == 0 {
 		t.Error("nothing is valid")
 	}
 }

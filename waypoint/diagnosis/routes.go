@@ -15,8 +15,8 @@ import (
 // resource with metadata m. It parses a path such as
 // "/apis/networking.istio.io/v1/namespaces/shop/virtual-service/cart", and
 // returns false if m has none.
-func sourceObjectOf(m *corev3.Metadata) (failures.Object, bool) {
-	_, path, _ := strings.Cut(configPath(m), "/namespaces/")
+func kubeObjectFromMetadata(m *corev3.Metadata) (failures.Object, bool) {
+	_, path, _ := strings.Cut(istioConfigPath(m), "/namespaces/")
 	namespace, path, _ := strings.Cut(path, "/")
 	kind, name, ok := strings.Cut(path, "/")
 	switch kind {
@@ -28,7 +28,7 @@ func sourceObjectOf(m *corev3.Metadata) (failures.Object, bool) {
 	return failures.Object{Kind: kind, Name: name, Namespace: namespace}, ok
 }
 
-func configPath(m *corev3.Metadata) string {
+func istioConfigPath(m *corev3.Metadata) string {
 	return m.GetFilterMetadata()["istio"].GetFields()["config"].GetStringValue()
 }
 
@@ -36,8 +36,8 @@ func configPath(m *corev3.Metadata) string {
 // istiod converts Gateway API routes to synthetic VirtualServices, and only the
 // route's name, namespace.name.index, identifies the original HTTPRoute. If the
 // user named the rule, that name replaces it, and the HTTPRoute is unknown.
-func routeSourceOf(r *route.Route) failures.Object {
-	o, ok := sourceObjectOf(r.Metadata)
+func kubeObjectForRoute(r *route.Route) failures.Object {
+	o, ok := kubeObjectFromMetadata(r.Metadata)
 	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
 		return o
 	}
@@ -56,7 +56,7 @@ const maxRulesListed = 6
 
 // diagnoseNoRoute describes, for a request that matches no route, the rule that
 // matches only its path or else the rules that exist for its host.
-func (c *Case) diagnoseNoRoute(f *failures.Failure) {
+func (c *FailureCase) diagnoseNoRoute(f *failures.Failure) {
 	if c.Routes == nil || c.Request == nil {
 		return
 	}
@@ -65,17 +65,17 @@ func (c *Case) diagnoseNoRoute(f *failures.Failure) {
 		return
 	}
 	if r := host.FindRouteByPath(c.Request); r != nil {
-		f.Cause, f.Rule = failures.NoMatch, routeSourceOf(r)
+		f.Cause, f.Rule = failures.NoMatch, kubeObjectForRoute(r)
 		return
 	}
 	var from []failures.Object
 	for i, r := range host.Routes[:min(len(host.Routes), maxRulesListed)] {
 		f.Has = append(f.Has, failures.Clean(r.Match.DescribePath()))
 		// Same VirtualService as the previous rule.
-		if i > 0 && r.Name == "" && configPath(r.Metadata) == configPath(host.Routes[i-1].Metadata) {
+		if i > 0 && r.Name == "" && istioConfigPath(r.Metadata) == istioConfigPath(host.Routes[i-1].Metadata) {
 			continue
 		}
-		if o := routeSourceOf(r); o.Name != "" && !slices.Contains(from, o) {
+		if o := kubeObjectForRoute(r); o.Name != "" && !slices.Contains(from, o) {
 			from = append(from, o)
 		}
 	}

@@ -51,7 +51,7 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		c := Case{
+		c := FailureCase{
 			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
@@ -76,7 +76,7 @@ func TestNoDestinationReasons(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		c := Case{Cause: failures.NoDestination, Record: r, Status: 500, Route: to}
+		c := FailureCase{Cause: failures.NoDestination, Record: r, Status: 500, Route: to}
 		if f := c.Failure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("%s: %s: %s", cluster, f.Cause, f.Reason())
 		}
@@ -90,7 +90,7 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := Case{
+	c := FailureCase{
 		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
@@ -103,7 +103,7 @@ func BenchmarkNoRoute(b *testing.B) {
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		c := Case{
+		c := FailureCase{
 			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}

@@ -30,14 +30,14 @@ const (
 	// maxKinds limits the number of distinct kinds. maxReasons limits the
 	// number of reasons per cause and location, because clients can influence
 	// the reason.
-	maxKinds, maxReasons = 500, 10
+	maxEventKeys, maxReasonsPerCause = 500, 10
 	// kindTTL is how long a kind is remembered after its last event.
-	kindTTL = time.Hour
+	eventKeyTTL = time.Hour
 )
 
 // A Kind groups the events that are counted together. Reason is the only field
 // that may depend on text that a client chooses.
-type Kind struct {
+type EventKey struct {
 	Cause      string // the failure cause, or the policy
 	Location   string // cluster, filter chain or client identity
 	Chain      string // the filter chain, which separates Services
@@ -59,37 +59,37 @@ type Log struct {
 	log  *slog.Logger
 	wake chan struct{}
 
-	mu             sync.Mutex
-	kinds          map[Kind]*Counter
-	causeLoggedAt  map[Kind]*time.Time // keyed by Cause and ReasonHash only
-	reasonCounts   map[Kind]int        // distinct reasons per cause and location
-	pending        []*Counter          // counters with a line to write, in order
-	repeatBucket   tokenBucket
-	newCauseBucket tokenBucket
-	lastSweep      time.Time
+	mu              sync.Mutex
+	counters        map[EventKey]*Counter
+	causeLoggedAt   map[EventKey]*time.Time // keyed by Cause and ReasonHash only
+	reasonCounts    map[EventKey]int        // distinct reasons per cause and location
+	pendingCounters []*Counter              // counters with a line to write, in order
+	repeatBucket    tokenBucket
+	newCauseBucket  tokenBucket
+	lastSweep       time.Time
 }
 
 // A Counter counts the events of one [Kind].
 type Counter struct {
 	log           *Log
-	kind          Kind
+	key           EventKey
 	count         uint64
 	lastEventAt   time.Time
 	latestExample Event // returned by Log.All
 
-	countSinceLine   int
-	pendingExample   Event      // for the next line
-	exampleRequested bool       // until the next line is written
-	loggedAt         time.Time  // time of the last line
-	causeLoggedAt    *time.Time // shared by kinds with this cause and reason
+	countSinceLastLine int
+	pendingExample     Event      // for the next line
+	exampleRequested   bool       // until the next line is written
+	lastLoggedAt       time.Time  // time of the last line
+	causeLoggedAt      *time.Time // shared by kinds with this cause and reason
 }
 
 // A Summary describes the events of one [Kind] that have occurred so far.
 type Summary struct {
-	Kind  Kind
-	Event Event
-	Count uint64 // total number of events
-	Last  time.Time
+	Key           EventKey
+	LatestExample Event
+	Count         uint64 // total number of events
+	LastEventAt   time.Time
 }
 
 // New returns a Log that writes to log. If log is nil, events are only counted.
@@ -98,8 +98,8 @@ func New(log *slog.Logger) *Log {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Log{
-		log: log, wake: make(chan struct{}, 1), kinds: map[Kind]*Counter{}, causeLoggedAt: map[Kind]*time.Time{},
-		reasonCounts: map[Kind]int{},
+		log: log, wake: make(chan struct{}, 1), counters: map[EventKey]*Counter{}, causeLoggedAt: map[EventKey]*time.Time{},
+		reasonCounts: map[EventKey]int{},
 		repeatBucket: tokenBucket{size: repeatBurst}, newCauseBucket: tokenBucket{size: newCauseBurst},
 	}
 }
@@ -107,13 +107,13 @@ func New(log *slog.Logger) *Log {
 // Count counts an event of kind k. If the next line for k still needs an
 // example, Count returns the kind's Counter, and the caller must pass the event
 // to [Counter.SetExample]. Otherwise it returns nil.
-func (l *Log) Count(k Kind) *Counter {
+func (l *Log) CountEvent(k EventKey) *Counter {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.counterLocked(k, now)
 	t.count++
-	t.countSinceLine++
+	t.countSinceLastLine++
 	t.lastEventAt = now
 	if t.exampleRequested {
 		return nil
@@ -128,7 +128,7 @@ func (t *Counter) SetExample(e Event) {
 	l := t.log
 	l.mu.Lock()
 	t.pendingExample, t.latestExample = e, e
-	l.pending = append(l.pending, t)
+	l.pendingCounters = append(l.pendingCounters, t)
 	l.mu.Unlock()
 	select {
 	case l.wake <- struct{}{}:
@@ -139,31 +139,31 @@ func (t *Counter) SetExample(e Event) {
 // counterLocked returns the Counter for k, creating it if necessary. If
 // maxKinds or maxReasons is reached, it returns the Counter of a more general
 // kind. The caller must hold l.mu.
-func (l *Log) counterLocked(k Kind, now time.Time) *Counter {
-	if t := l.kinds[k]; t != nil {
+func (l *Log) counterLocked(k EventKey, now time.Time) *Counter {
+	if t := l.counters[k]; t != nil {
 		return t
 	}
 	// A sweep is costly, so limit its rate.
-	if len(l.kinds) >= maxKinds && now.Sub(l.lastSweep) >= time.Minute {
+	if len(l.counters) >= maxEventKeys && now.Sub(l.lastSweep) >= time.Minute {
 		l.sweepLocked(now)
 	}
 	location := k
 	location.ReasonHash = 0
-	if len(l.kinds) >= maxKinds {
-		k = Kind{Cause: k.Cause}
-	} else if k.ReasonHash != 0 && l.reasonCounts[location] >= maxReasons {
+	if len(l.counters) >= maxEventKeys {
+		k = EventKey{Cause: k.Cause}
+	} else if k.ReasonHash != 0 && l.reasonCounts[location] >= maxReasonsPerCause {
 		k = location
 	}
-	if t := l.kinds[k]; t != nil {
+	if t := l.counters[k]; t != nil {
 		return t
 	}
 	l.reasonCounts[location]++
-	cause := Kind{Cause: k.Cause, ReasonHash: k.ReasonHash}
+	cause := EventKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
 	if l.causeLoggedAt[cause] == nil {
 		l.causeLoggedAt[cause] = new(time.Time)
 	}
-	t := &Counter{log: l, kind: k, causeLoggedAt: l.causeLoggedAt[cause]}
-	l.kinds[k] = t
+	t := &Counter{log: l, key: k, causeLoggedAt: l.causeLoggedAt[cause]}
+	l.counters[k] = t
 	return t
 }
 
@@ -171,17 +171,17 @@ func (l *Log) counterLocked(k Kind, now time.Time) *Counter {
 // must hold l.mu.
 func (l *Log) sweepLocked(now time.Time) {
 	l.lastSweep = now
-	maps.DeleteFunc(l.kinds, func(_ Kind, t *Counter) bool {
-		return !t.exampleRequested && now.Sub(t.lastEventAt) > kindTTL
+	maps.DeleteFunc(l.counters, func(_ EventKey, t *Counter) bool {
+		return !t.exampleRequested && now.Sub(t.lastEventAt) > eventKeyTTL
 	})
 	clear(l.reasonCounts)
 	used := map[*time.Time]bool{}
-	for k, t := range l.kinds {
+	for k, t := range l.counters {
 		k.ReasonHash = 0
 		l.reasonCounts[k]++
 		used[t.causeLoggedAt] = true
 	}
-	maps.DeleteFunc(l.causeLoggedAt, func(_ Kind, at *time.Time) bool { return !used[at] })
+	maps.DeleteFunc(l.causeLoggedAt, func(_ EventKey, at *time.Time) bool { return !used[at] })
 }
 
 // Run writes log lines until ctx is canceled.
@@ -191,7 +191,7 @@ func (l *Log) Run(ctx context.Context) error {
 	for {
 		t, times, event, wait := l.nextLine(time.Now())
 		if t != nil {
-			l.write(event, times)
+			l.writeLine(event, times)
 			continue
 		}
 		timer.Reset(wait)
@@ -200,14 +200,14 @@ func (l *Log) Run(ctx context.Context) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			for t, times, event, _ := l.nextLine(time.Now()); t != nil; t, times, event, _ = l.nextLine(time.Now()) {
-				l.write(event, times)
+				l.writeLine(event, times)
 			}
 			return nil
 		}
 	}
 }
 
-func (l *Log) write(e Event, times int) {
+func (l *Log) writeLine(e Event, times int) {
 	level, message, attrs := e.LogLine()
 	if times > 1 {
 		attrs = append(attrs, slog.Int("times", times))
@@ -222,14 +222,14 @@ func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait 
 	defer l.mu.Unlock()
 	wait = time.Hour
 	first, next := -1, -1 // candidates with a new and a known cause
-	for i, t := range l.pending {
-		left := t.loggedAt.Add(repeatInterval).Sub(now)
+	for i, t := range l.pendingCounters {
+		left := t.lastLoggedAt.Add(repeatInterval).Sub(now)
 		switch {
 		case left > 0:
 			wait = min(wait, left)
-		case now.Sub(*t.causeLoggedAt) > kindTTL && first < 0:
+		case now.Sub(*t.causeLoggedAt) > eventKeyTTL && first < 0:
 			first = i
-		case next < 0 || t.loggedAt.IsZero() && !l.pending[next].loggedAt.IsZero():
+		case next < 0 || t.lastLoggedAt.IsZero() && !l.pendingCounters[next].lastLoggedAt.IsZero():
 			next = i
 		}
 	}
@@ -244,41 +244,41 @@ func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait 
 	default:
 		return nil, 0, nil, wait
 	}
-	t = l.pending[i]
-	l.pending = slices.Delete(l.pending, i, i+1)
-	times, event = t.countSinceLine, t.pendingExample
-	t.pendingExample, t.countSinceLine, t.exampleRequested, t.loggedAt, *t.causeLoggedAt = nil, 0, false, now, now
+	t = l.pendingCounters[i]
+	l.pendingCounters = slices.Delete(l.pendingCounters, i, i+1)
+	times, event = t.countSinceLastLine, t.pendingExample
+	t.pendingExample, t.countSinceLastLine, t.exampleRequested, t.lastLoggedAt, *t.causeLoggedAt = nil, 0, false, now, now
 	return t, times, event, 0
 }
 
 // All returns a summary of each known kind, most recent first. There are at
 // most 500, plus one per cause.
-func (l *Log) All() []Summary {
+func (l *Log) Summaries() []Summary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := make([]Summary, 0, len(l.kinds))
-	for _, t := range l.kinds {
+	all := make([]Summary, 0, len(l.counters))
+	for _, t := range l.counters {
 		if t.latestExample != nil {
-			all = append(all, Summary{t.kind, t.latestExample, t.count, t.lastEventAt})
+			all = append(all, Summary{t.key, t.latestExample, t.count, t.lastEventAt})
 		}
 	}
-	slices.SortFunc(all, func(a, b Summary) int { return b.Last.Compare(a.Last) })
+	slices.SortFunc(all, func(a, b Summary) int { return b.LastEventAt.Compare(a.LastEventAt) })
 	return all
 }
 
 // A tokenBucket limits the rate of log lines. It starts full.
 type tokenBucket struct {
-	size, used float64
-	updatedAt  time.Time
+	size, usedTokens float64
+	updatedAt        time.Time
 }
 
 func (b *tokenBucket) take(now time.Time) bool {
-	b.used = max(b.used-now.Sub(b.updatedAt).Seconds()*linesPerSecond, 0)
+	b.usedTokens = max(b.usedTokens-now.Sub(b.updatedAt).Seconds()*linesPerSecond, 0)
 	b.updatedAt = now
-	if b.used > b.size-1 {
+	if b.usedTokens > b.size-1 {
 		return false
 	}
-	b.used++
+	b.usedTokens++
 	return true
 }
 

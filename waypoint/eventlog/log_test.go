@@ -47,8 +47,8 @@ type testEvent string
 
 func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.LevelWarn, string(e), nil }
 
-func recordEvent(l *Log, k Kind, text string) {
-	if t := l.Count(k); t != nil {
+func recordEvent(l *Log, k EventKey, text string) {
+	if t := l.CountEvent(k); t != nil {
 		t.SetExample(testEvent(text))
 	}
 }
@@ -58,7 +58,7 @@ func recordEvent(l *Log, k Kind, text string) {
 // example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
-		a := Kind{Cause: "no_endpoints", Location: "a"}
+		a := EventKey{Cause: "no_endpoints", Location: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
 		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
@@ -72,7 +72,7 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		if len(b.lines) != 2 || !strings.Contains(b.lines[1], "msg=then0 times=1000") {
 			t.Fatalf("%q", b.lines)
 		}
-		if all := l.All(); len(all) != 1 || all[0].Count != 1001 || all[0].Event != testEvent("then0") {
+		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 || all[0].LatestExample != testEvent("then0") {
 			t.Errorf("%+v", all)
 		}
 	})
@@ -85,11 +85,11 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for range 600 {
 			for s := range 40 {
-				recordEvent(l, Kind{Cause: "no_endpoints", Location: fmt.Sprint("service", s)}, "old")
+				recordEvent(l, EventKey{Cause: "no_endpoints", Location: fmt.Sprint("service", s)}, "old")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		for _, kind := range []Kind{
+		for _, kind := range []EventKey{
 			{Cause: "endpoint_reset", Location: "service1"},
 			{Cause: "no_endpoints", Location: "service1", ReasonHash: HashReason("another")},
 		} {
@@ -110,7 +110,7 @@ func TestLineRateIsLimited(t *testing.T) {
 		for range 60 {
 			for cause := range 50 {
 				for s := range 40 {
-					recordEvent(l, Kind{Cause: fmt.Sprint("cause", cause), Location: fmt.Sprint("service", s)}, "x")
+					recordEvent(l, EventKey{Cause: fmt.Sprint("cause", cause), Location: fmt.Sprint("service", s)}, "x")
 				}
 			}
 			time.Sleep(time.Second)
@@ -119,7 +119,7 @@ func TestLineRateIsLimited(t *testing.T) {
 		if n := len(b.lines); n < 60 || n > repeatBurst+newCauseBurst+60*2*linesPerSecond {
 			t.Errorf("%d lines in a minute", n)
 		}
-		if n := len(l.kinds); n > maxKinds+50 {
+		if n := len(l.counters); n > maxEventKeys+50 {
 			t.Errorf("%d kinds are remembered", n)
 		}
 	})
@@ -130,11 +130,11 @@ func TestLineRateIsLimited(t *testing.T) {
 func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for i := range 10_000 {
-			recordEvent(l, Kind{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)},
+			recordEvent(l, EventKey{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)},
 				"made up") // i is small
 		}
-		recordEvent(l, Kind{Cause: "token_refused", Location: "b", ReasonHash: 7}, "other")
-		if n := len(l.kinds); n != maxReasons+2 {
+		recordEvent(l, EventKey{Cause: "token_refused", Location: "b", ReasonHash: 7}, "other")
+		if n := len(l.counters); n != maxReasonsPerCause+2 {
 			t.Errorf("%d kinds", n)
 		}
 		time.Sleep(time.Minute)
@@ -151,7 +151,7 @@ func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
 				all++
 			}
 		}
-		if !strings.Contains(text, "msg=other") || all != 10_000 || len(b.lines) > maxReasons+5 {
+		if !strings.Contains(text, "msg=other") || all != 10_000 || len(b.lines) > maxReasonsPerCause+5 {
 			t.Errorf("%d are told: %s", all, text)
 		}
 	})

@@ -74,13 +74,13 @@ func (p *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (
 }
 
 // maxFilterChunk is the size of the largest chunk that a body filter receives.
-const maxFilterChunk = message.LargeChunkSize
+const maxFilterChunkBytes = message.LargeChunkSize
 
 // maxChunkSize returns how many bytes of the body may be read at once. There is
 // a limit only if the body has filters.
 func (p *bodyFilterChain) maxChunkSize() int64 {
 	if len(p.filters) > 0 {
-		return maxFilterChunk
+		return maxFilterChunkBytes
 	}
 	return math.MaxInt64
 }
@@ -118,7 +118,7 @@ func (p *bodyFilterChain) filterBuffered() error {
 	}
 	var out []byte // nil until a filter changes a chunk
 	for done, all := 0, false; !all; {
-		chunk, now := p.buffered[done:min(len(p.buffered), done+maxFilterChunk)], (*header.Fields)(nil)
+		chunk, now := p.buffered[done:min(len(p.buffered), done+maxFilterChunkBytes)], (*header.Fields)(nil)
 		if all = done+len(chunk) == len(p.buffered); all {
 			now = trailers
 		}
@@ -145,7 +145,7 @@ func (p *bodyFilterChain) filterBuffered() error {
 
 // initialBufferSize is the initial capacity of the buffer for a body that a
 // filter reads with ReadBody.
-const initialBufferSize = 4 << 10
+const initialBodyBufferSize = 4 << 10
 
 // errNoMemory means that the memory budget that all exchanges share for bodies
 // is exhausted.
@@ -193,7 +193,7 @@ func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, 
 	if need := len(p.buffered) + len(chunk); need > cap(p.buffered) {
 		// Reserve twice the size, because a filter that reads the body usually
 		// copies it into a message.
-		size := max(2*cap(p.buffered), initialBufferSize, need)
+		size := max(2*cap(p.buffered), initialBodyBufferSize, need)
 		more := 2*int64(size) - p.reservedBytes
 		if !budget.Hold(more) {
 			p.complete, p.trailer = false, nil // the buffer lacks this chunk
@@ -217,7 +217,7 @@ func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 func (p *bodyFilterChain) release(budget *h2.Budget) {
 	p.releaseBudget(budget)
 	clear(p.filters)
-	if cap(p.buffered) > maxFilterChunk {
+	if cap(p.buffered) > maxFilterChunkBytes {
 		p.buffered = nil
 	}
 	p.filters, p.buffered = p.filters[:0], p.buffered[:0]

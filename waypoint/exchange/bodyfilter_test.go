@@ -37,32 +37,32 @@ func TestReadAheadBufferAccounting(t *testing.T) {
 	var p bodyFilterChain
 	budget := h2.NewBudget(1 << 20)
 	for _, step := range []struct{ bytes, capacity int }{
-		{1, initialBufferSize}, {initialBufferSize - 1, initialBufferSize}, {1, 2 * initialBufferSize},
-		{5 * initialBufferSize, 6*initialBufferSize + 1},
+		{1, initialBodyBufferSize}, {initialBodyBufferSize - 1, initialBodyBufferSize}, {1, 2 * initialBodyBufferSize},
+		{5 * initialBodyBufferSize, 6*initialBodyBufferSize + 1},
 	} {
 		if err := p.bufferChunk(make([]byte, step.bytes), nil, nil, budget); err != nil ||
-			budget.Held() != 2*int64(step.capacity) {
-			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.Held(),
+			budget.HeldBytes() != 2*int64(step.capacity) {
+			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.HeldBytes(),
 				step.capacity, err)
 		}
 	}
-	if p.release(budget); budget.Held() != 0 || len(p.buffered) != 0 {
-		t.Errorf("%d bytes are counted and %d kept in the end", budget.Held(), len(p.buffered))
+	if p.release(budget); budget.HeldBytes() != 0 || len(p.buffered) != 0 {
+		t.Errorf("%d bytes are counted and %d kept in the end", budget.HeldBytes(), len(p.buffered))
 	}
 }
 
 // TestLaterFilterSeesBufferedBodyOnce verifies that a body filter that is added
 // later receives the buffered body once, in chunks, and can change any of them.
 func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
-	same := strings.Repeat("-", maxFilterChunk)
+	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
 		p := &bodyFilterChain{
-			buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnChangeUpper{}, new(byteCounter)},
+			buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCounter)},
 		}
 		for range 2 {
 			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
-				t.Errorf("%s became %s, with%s; %v", compressRuns(body), compressRuns(string(p.buffered)),
+				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(p.buffered)),
 					formatFields(p.trailer), err)
 			}
 		}
@@ -71,9 +71,9 @@ func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 
 // copyOnChangeUpper is a body filter that converts a chunk to upper case. It
 // returns the original slice if nothing changes.
-type copyOnChangeUpper struct{}
+type copyOnWriteUppercaseFilter struct{}
 
-func (copyOnChangeUpper) Data(p []byte, _ *header.Fields) ([]byte, error) {
+func (copyOnWriteUppercaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s := strings.ToUpper(string(p)); s != string(p) {
 		return []byte(s), nil
 	}
@@ -100,8 +100,8 @@ func TestTakenBodyByteByByte(t *testing.T) {
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("in the end %d bytes are there, all: %t", n, all)
 	}
-	if n := e.body.detached.close(); n != 3 || e.env.Budget.Held() != 0 {
-		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.Budget.Held())
+	if n := e.body.detached.close(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
+		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.MemoryBudget.HeldBytes())
 	}
 	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errMessageEnded) {
 		t.Errorf("after the message's end: %d bytes, %v", n, err)
@@ -119,7 +119,7 @@ func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
 		"failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
 	} {
 		aborts := 0
-		body := &takenBody{src: streamSource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage}
+		body := &takenBodySource{src: streamBodySource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage}
 		body.Close()
 		if body.Close(); aborts != c.want {
 			t.Errorf("%s: the peer is told %d times", name, aborts)

@@ -12,11 +12,11 @@ import (
 // detectClient runs the connection manager's address detectors and returns the
 // first address that one of them finds. The address is invalid if none does.
 // rejectStatus is not 0 if a detector rejects the request.
-func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
+func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
 	for i := range e.http.AddressDetectors {
 		d := &e.http.AddressDetectors[i]
-		client, ok := runDetector(d, fields, e.x.Conn.Remote.Addr().Unmap())
+		client, ok := runAddressDetector(d, fields, e.x.Conn.Remote.Addr().Unmap())
 		if d.AppendPeer {
 			e.appendPeerToXFF()
 		}
@@ -32,7 +32,7 @@ func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
 
 // runDetector returns the client's address according to d, or false if d finds
 // none.
-func runDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
+func runAddressDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
 	switch {
 	case d.Header != "":
 		value, _ := fields.Get(d.Header)

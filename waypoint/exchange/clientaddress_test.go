@@ -83,8 +83,8 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.resolveClientAddress()
 		trusted := principal == gateway
-		if got := e.rec.DownstreamRemote.String(); got != client || e.x.Claimed.IsValid() == trusted {
-			t.Errorf("%q: the client is %s, and %v is claimed", principal, got, e.x.Claimed)
+		if got := e.rec.DownstreamRemote.String(); got != client || e.x.UntrustedClientAddr.IsValid() == trusted {
+			t.Errorf("%q: the client is %s, and %v is claimed", principal, got, e.x.UntrustedClientAddr)
 		}
 		if e.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
 			t.Errorf("%q: x-envoy-external-address is there: %v", principal, !trusted)

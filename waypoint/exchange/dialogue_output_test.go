@@ -17,20 +17,20 @@ import (
 
 // Log implements [filter.AccessLog]. It adds the record to the dialogue's
 // output.
-func (d *dialogue) Log(r *telemetry.Record) {
+func (d *scriptedDialogue) Log(r *telemetry.Record) {
 	d.mu.Lock()
-	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*logMetadata)))
+	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
 	d.mu.Unlock()
-	d.log.record(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags, r.ResponseCodeDetails,
+	d.accessLogPeer.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags, r.ResponseCodeDetails,
 		r.Attempts, r.BytesReceived, r.BytesSent), false)
 	if f := r.Failure; f != nil {
-		d.log.record("failure"+
+		d.accessLogPeer.recordEvent("failure"+
 			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
 	if slices.Contains(d.shownHeaders, "record") {
-		d.log.record("record"+formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
+		d.accessLogPeer.recordEvent("record"+formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
 			"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
-		d.log.record("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
+		d.accessLogPeer.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
 	}
 }
 
@@ -84,7 +84,7 @@ func formatCounters(prefix string, stats any, names ...string) (s string) {
 
 // formatClusterCounters formats the request counters of the named cluster and
 // its hosts.
-func (d *dialogue) formatClusterCounters(name, prefix string) string {
+func (d *scriptedDialogue) formatClusterCounters(name, prefix string) string {
 	c := d.env.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
 	for _, h := range c.Hosts() {
@@ -94,20 +94,20 @@ func (d *dialogue) formatClusterCounters(name, prefix string) string {
 }
 
 // enableWatchers enables the route metrics, the tap and the failure log.
-func (d *dialogue) enableWatchers() {
+func (d *scriptedDialogue) enableTelemetryObservers() {
 	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
 		diagnosis.NewLog(eventlog.New(discardLogger))
 	d.env.RouteMetrics.Snapshot()
 	var err error
-	if d.watcher, err = d.env.Tap.Watch(tap.Filter{}); err != nil {
+	if d.tapWatcher, err = d.env.Tap.Watch(tap.Filter{}); err != nil {
 		d.t.Fatal(err)
 	}
 }
 
 // formatWatcherCounts formats the number of requests that the route metrics,
 // the tap and the failure log have received.
-func (d *dialogue) formatWatcherCounts() string {
-	if d.watcher == nil {
+func (d *scriptedDialogue) formatObserverCounts() string {
+	if d.tapWatcher == nil {
 		return ""
 	}
 	var requests, failed uint64
@@ -115,8 +115,8 @@ func (d *dialogue) formatWatcherCounts() string {
 	for _, r := range routes {
 		requests += r.Requests
 	}
-	for _, n := range d.env.FailureLog.Counts() {
+	for _, n := range d.env.FailureLog.CountsByCause() {
 		failed += n
 	}
-	return fmt.Sprintf(" routes=%d tap=%d failures=%d", requests, len(d.watcher.Requests), failed)
+	return fmt.Sprintf(" routes=%d tap=%d failures=%d", requests, len(d.tapWatcher.Requests), failed)
 }

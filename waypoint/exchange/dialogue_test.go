@@ -63,8 +63,8 @@ import (
 func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runDialogue) }
 
 func runDialogue(t *testing.T, section string) string {
-	d := &dialogue{
-		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeer: map[string]*testPeer{},
+	d := &scriptedDialogue{
+		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeerByRole: map[string]*testPeer{},
 		connCounts: map[string]int{},
 	}
 	var out strings.Builder
@@ -74,7 +74,7 @@ func runDialogue(t *testing.T, section string) string {
 			continue
 		}
 		out.WriteString(line)
-		if word == "#" || d.env == nil && d.configure(word, rest) {
+		if word == "#" || d.env == nil && d.applyConfigLine(word, rest) {
 			continue
 		}
 		if d.env == nil {
@@ -86,7 +86,7 @@ func runDialogue(t *testing.T, section string) string {
 		out.WriteString(d.formatEvents(before))
 	}
 	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") +
-		d.formatClusterCounters("m", "copy.") + d.formatWatcherCounts() + "\n")
+		d.formatClusterCounters("m", "copy.") + d.formatObserverCounts() + "\n")
 	d.close()
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
@@ -96,33 +96,33 @@ func runDialogue(t *testing.T, section string) string {
 
 // A dialogue is a test environment in which a client and endpoints act in
 // scripted steps.
-type dialogue struct {
+type scriptedDialogue struct {
 	*testEnv
-	env          *Env
-	startTime    time.Time
-	done         chan struct{}
-	activeChain  atomic.Pointer[compiled.Chain]
-	connInfo     filter.Conn
-	proxyConn    *h2.Conn     // proxy side of the HBONE connection
-	clientTunnel message.Conn // client side of the tunnel
-	clientConn   *h2.Conn     // used if the client uses HTTP/2
-	log          *testPeer
-	watcher      *tap.Watcher
+	env           *Env
+	startTime     time.Time
+	done          chan struct{}
+	activeChain   atomic.Pointer[compiled.Chain]
+	connInfo      filter.Conn
+	proxyConn     *h2.Conn     // proxy side of the HBONE connection
+	clientTunnel  message.Conn // client side of the tunnel
+	clientConn    *h2.Conn     // used if the client uses HTTP/2
+	accessLogPeer *testPeer
+	tapWatcher    *tap.Watcher
 
 	// The following fields are guarded by testEnv.mu.
-	peers          []*testPeer
-	latestPeer     map[string]*testPeer
-	connCounts     map[string]int
-	tunnelBehavior string
-	failingWrite   string
-	pipes          []net.Conn
-	usedExchanges  []*exchange
-	admission      *Admission // of the last CONNECT request
+	peers            []*testPeer
+	latestPeerByRole map[string]*testPeer
+	connCounts       map[string]int
+	tunnelBehavior   string
+	failingWriteKind string
+	pipes            []net.Conn
+	usedExchanges    []*exchange
+	admission        *TunnelAdmission // of the last CONNECT request
 }
 
-func (d *dialogue) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
+func (d *scriptedDialogue) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *dialogue) Current() (*compiled.Chain, recheck.Result) {
+func (d *scriptedDialogue) Current() (*compiled.Chain, recheck.Result) {
 	return d.ForNewRequest(), recheck.Result{}
 }
 
@@ -137,7 +137,7 @@ func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
 	return e
 }
 
-func (d *dialogue) pushClusters() {
+func (d *scriptedDialogue) pushClusters() {
 	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
 		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
 			withHBONEHops(&compiled.Endpoint{
@@ -148,10 +148,10 @@ func (d *dialogue) pushClusters() {
 }
 
 // startProxy starts the proxy and connects the client.
-func (d *dialogue) startProxy() {
+func (d *scriptedDialogue) startProxy() {
 	d.compileConfiguredRoute()
-	d.log = d.addPeer("log", nil, nil)
-	d.http.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
+	d.accessLogPeer = d.addPeer("log", nil, nil)
+	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
 	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
 	for _, e := range d.cluster.Endpoints {
@@ -165,7 +165,7 @@ func (d *dialogue) startProxy() {
 			ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
 			}}),
-		Logger: discardLogger, Budget: d.budget, NewRequestID: func() string { return "new" },
+		Logger: discardLogger, MemoryBudget: d.budget, NewRequestID: func() string { return "new" },
 		NewTunnelHandler: d.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 			if info != nil {
@@ -178,15 +178,15 @@ func (d *dialogue) startProxy() {
 		d.env.MemoryGate = exhaustedMemoryGate(&d.env.Stats.Active)
 	}
 	if slices.Contains(d.shownHeaders, "watchers") {
-		d.enableWatchers()
+		d.enableTelemetryObservers()
 	}
 	d.pushClusters()
 	d.connInfo = filter.Conn{
 		ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"),
-		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.tls,
+		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
 	}
 	if slices.Contains(d.shownHeaders, "record") {
-		d.connInfo.TunnelStart, d.http.LogDetails = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
+		d.connInfo.TunnelStart, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
 	}
 	local, remote := d.newPipe()
 	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
@@ -203,7 +203,7 @@ func (d *dialogue) startProxy() {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	if d.http2 {
+	if d.clientUsesHTTP2 {
 		d.clientConn = h2.NewClient(d.clientTunnel, h2.Options{})
 		d.serveInBackground(d.clientConn)
 	} else {
@@ -213,9 +213,9 @@ func (d *dialogue) startProxy() {
 }
 
 // Errors surface on the streams.
-func (d *dialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
+func (d *scriptedDialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
-func (d *dialogue) newPipe() (local, remote net.Conn) {
+func (d *scriptedDialogue) newPipe() (local, remote net.Conn) {
 	local, remote = net.Pipe()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -225,7 +225,7 @@ func (d *dialogue) newPipe() (local, remote net.Conn) {
 
 // serveHBONEStream is the proxy's handler for a stream of the client's HBONE
 // connection.
-func (d *dialogue) serveHBONEStream(s *h2.Stream) {
+func (d *scriptedDialogue) serveHBONEStream(s *h2.Stream) {
 	if d.onHBONEPort {
 		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
 		return
@@ -235,20 +235,20 @@ func (d *dialogue) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	c := &Connection{
-		Conn: s.Tunnel(), Info: &d.connInfo, Chains: d, HTTP2: d.http2, H2Options: &h2.Options{Logger: discardLogger},
-		Prefix: make([]byte, 3),
+		Conn: s.Tunnel(), Info: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2, H2Options: &h2.Options{Logger: discardLogger},
+		AlreadyReadBytes: make([]byte, 3),
 	}
-	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
+	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrParked) {
-		d.log.record("the connection is parked", false)
+		d.accessLogPeer.recordEvent("the connection is parked", false)
 	}
 }
 
 // newTunnelHandler simulates internal listeners. Only the listener named "echo"
 // has a service, which echoes its input.
-func (d *dialogue) newTunnelHandler(x *filter.Exchange, a *Admission, to *compiled.InternalListener) TunnelHandler {
+func (d *scriptedDialogue) newTunnelHandler(x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
@@ -267,24 +267,24 @@ func (echoHandler) Serve(t message.Conn) {
 	_ = t.Close()
 }
 
-func (d *dialogue) addPeer(name string, tunnel message.Conn, s *h2.Stream) *testPeer {
+func (d *scriptedDialogue) addPeer(name string, tunnel message.Conn, s *h2.Stream) *testPeer {
 	p := &testPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
 	role, _, _ := strings.Cut(name, " ")
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.peers, d.latestPeer[role] = append(d.peers, p), p
+	d.peers, d.latestPeerByRole[role] = append(d.peers, p), p
 	return p
 }
 
 // DialContext connects to the simulated node that hosts all endpoints.
-func (d *dialogue) DialContext(context.Context, string, string) (net.Conn, error) {
+func (d *scriptedDialogue) DialContext(context.Context, string, string) (net.Conn, error) {
 	local, remote := d.newPipe()
 	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
 	return local, nil
 }
 
 // serveEndpointTunnel serves the endpoint's side of an upstream tunnel.
-func (d *dialogue) serveEndpointTunnel(s *h2.Stream) {
+func (d *scriptedDialogue) serveEndpointTunnel(s *h2.Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
@@ -320,7 +320,7 @@ func (d *dialogue) serveEndpointTunnel(s *h2.Stream) {
 	}
 }
 
-func (d *dialogue) runStep(word, rest string) {
+func (d *scriptedDialogue) runStep(word, rest string) {
 	switch word {
 	case "wait":
 		time.Sleep(mustParseDuration(rest))
@@ -331,7 +331,7 @@ func (d *dialogue) runStep(word, rest string) {
 	case "fails":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.failingWrite = rest
+		d.failingWriteKind = rest
 	case "push":
 		d.pushConfig(rest)
 	case "recheck":
@@ -346,21 +346,21 @@ func (d *dialogue) runStep(word, rest string) {
 	}
 }
 
-func (d *dialogue) runPeerStep(role, line string) {
-	begins := role == "client" && d.http2 && line[0] >= 'A' && line[0] <= 'Z'
+func (d *scriptedDialogue) runPeerStep(role, line string) {
+	begins := role == "client" && d.clientUsesHTTP2 && line[0] >= 'A' && line[0] <= 'Z'
 	if begins {
 		s, err := d.clientConn.Open()
 		if err != nil {
-			d.log.record("the client's connection takes no more requests", false)
+			d.accessLogPeer.recordEvent("the client's connection takes no more requests", false)
 			return
 		}
 		d.addPeer(role, d.clientTunnel, s)
 	}
 	d.mu.Lock()
-	p := d.latestPeer[role]
+	p := d.latestPeerByRole[role]
 	d.mu.Unlock()
 	if p == nil {
-		d.log.record("there is no "+role, false)
+		d.accessLogPeer.recordEvent("there is no "+role, false)
 		return
 	}
 	go func() {
@@ -370,7 +370,7 @@ func (d *dialogue) runPeerStep(role, line string) {
 	}()
 }
 
-func (d *dialogue) pushConfig(spec string) {
+func (d *scriptedDialogue) pushConfig(spec string) {
 	switch spec {
 	case "nothing":
 		d.activeChain.Store(nil)
@@ -382,7 +382,7 @@ func (d *dialogue) pushConfig(spec string) {
 		c.Endpoints, d.cluster = []*compiled.Endpoint{&e}, &c
 		d.pushClusters()
 	default:
-		next := *d.http
+		next := *d.httpManager
 		next.Filters, next.RecheckPlan = nil, nil
 		for name := range strings.SplitSeq(spec, ", ") {
 			if name != "" {
@@ -393,7 +393,7 @@ func (d *dialogue) pushConfig(spec string) {
 	}
 }
 
-func (d *dialogue) recheck() {
+func (d *scriptedDialogue) recheck() {
 	d.env.Recheck()
 	d.mu.Lock()
 	a := d.admission
@@ -402,13 +402,13 @@ func (d *dialogue) recheck() {
 		return
 	}
 	if r := a.Recheck(d.ForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.log.record("the tunnel is denied: "+r.Denial.Details, false)
+		d.accessLogPeer.recordEvent("the tunnel is denied: "+r.Denial.Details, false)
 	}
 }
 
 // formatEvents returns the events that a step has caused, ordered by endpoints,
 // client and log. An event shows its time if that differs from before.
-func (d *dialogue) formatEvents(before time.Duration) (out string) {
+func (d *scriptedDialogue) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
 	all := slices.Clone(d.peers)
 	d.mu.Unlock()
@@ -430,7 +430,7 @@ func (d *dialogue) formatEvents(before time.Duration) (out string) {
 
 // close closes all connections, and checks that their requests left no
 // counters, reservations or data behind.
-func (d *dialogue) close() {
+func (d *scriptedDialogue) close() {
 	d.mu.Lock()
 	pipes := d.pipes
 	d.mu.Unlock()
@@ -445,7 +445,7 @@ func (d *dialogue) close() {
 	checkGaugesZero(d.t, &d.env.Stats)
 	checkGaugesZero(d.t, &c.Stats)
 	checkGaugesZero(d.t, &copied.Stats)
-	if n := d.budget.Held(); n != 0 {
+	if n := d.budget.HeldBytes(); n != 0 {
 		d.t.Errorf("%d bytes are still counted when all is over", n)
 	}
 	d.mu.Lock()

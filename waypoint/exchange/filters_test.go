@@ -20,18 +20,18 @@ import (
 // simpleFilters maps the names that scenarios use to the test filters without
 // an argument.
 var simpleFilters = map[string]filter.HTTP{
-	"upper":        upperCaseFilter{},     // converts bodies to upper case
-	"refuses bad":  requestBodyRejecter{}, // rejects a request body with "bad"
-	"dislikes bad": responseBodyFailer{},  // fails on a response body with "bad"
-	"fails bad":    requestBodyFailer{},   // fails on a request body with "bad"
-	"counts":       bodySizeFilter{},      // adds the body size as a trailer
-	"relays":       takeAndReturnFilter{}, // takes both bodies and returns them
-	"signs":        bodySuffixFilter{},    // appends a suffix to both bodies
-	"replaces":     bodyReplacer{},        // sets both bodies to "other"
-	"answers":      responseReplacer{},    // replaces the response with a reply
+	"upper":        upperCaseFilter{},       // converts bodies to upper case
+	"refuses bad":  requestBodyRejecter{},   // rejects a request body with "bad"
+	"dislikes bad": responseBodyFailer{},    // fails on a response body with "bad"
+	"fails bad":    requestBodyFailer{},     // fails on a request body with "bad"
+	"counts":       bodySizeFilter{},        // adds the body size as a trailer
+	"relays":       bodyPassthroughFilter{}, // takes both bodies and returns them
+	"signs":        bodySuffixFilter{},      // appends a suffix to both bodies
+	"replaces":     bodyReplacer{},          // sets both bodies to "other"
+	"answers":      responseReplacer{},      // replaces the response with a reply
 	// This filter reads both bodies on a separate goroutine, and emits each
 	// chunk when the next arrives.
-	"detours": delayingFilter{},
+	"detours": bodyDelayingFilter{},
 }
 
 // filterFactories maps the names that scenarios use to constructors of the test
@@ -42,13 +42,13 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} },
 	"sets": func(v string) filter.HTTP { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Request.Fields.SetName(name, value)
 			return filter.Continue
 		})
 	},
 	"waits": func(v string) filter.HTTP { // abandons the request if it is aborted
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.Wait(mustParseDuration(v)) {
 				return filter.Abandon
 			}
@@ -57,15 +57,15 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	},
 	"holds": func(v string) filter.HTTP { // reserves v bytes or replies with 503
 		n, _ := strconv.Atoi(v)
-		return requestFunc(func(x *filter.Exchange) filter.Action {
-			if !x.Hold(n) {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			if !x.HoldMemory(n) {
 				return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room"})
 			}
 			return filter.Continue
 		})
 	},
 	"leads": func(v string) filter.HTTP { // reroutes by setting the header "to"
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
 			x.Request.Fields.SetName("to", v)
 			x.ClearRoute()
@@ -75,16 +75,16 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	"gives-up": func(string) filter.HTTP {
-		return requestFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
+		return requestFilterFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
 	},
 	"denies": func(v string) filter.HTTP { // v is the response code details
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v})
 		})
 	},
 	"takes-once": func(string) filter.HTTP { // simulates a single-use token
 		var used atomic.Bool
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
 				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, Details: "used_up"})
 			}
@@ -94,7 +94,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	// This filter requires the header NAME:VALUE and then overwrites its value.
 	"wants": func(v string) filter.HTTP {
 		name, value, _ := strings.Cut(v, ":")
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
 				return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: "not_wanted"})
 			}
@@ -105,7 +105,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	// This filter denies by policy, or because the authorization service is
 	// "down".
 	"forbids": func(v string) filter.HTTP {
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.Reply(filter.Reply{
 				Status: http.StatusForbidden, Details: v,
@@ -114,14 +114,14 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	"allows": func(string) filter.HTTP {
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
 			return filter.Continue
 		})
 	},
-	"reports": func(string) filter.HTTP { return finishMarker{} },
+	"reports": func(string) filter.HTTP { return finishMarkingFilter{} },
 	"looks": func(string) filter.HTTP { // replies with the route and trailers
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.Reply(filter.Reply{Status: http.StatusOK,
 				Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
@@ -129,22 +129,22 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	"stands-by": func(v string) filter.HTTP { return replyObserver{replacesReply: v == "and-answers"} },
-	"limits":    func(string) filter.HTTP { return exhaustedRateLimit{} },
+	"limits":    func(string) filter.HTTP { return alwaysRateLimitFilter{} },
 	"interrupts": func(v string) filter.HTTP { // calls Interrupt after the duration v
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			t := time.AfterFunc(mustParseDuration(v), x.Interrupt)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
 	"sleeps": func(v string) filter.HTTP { // blocks even if the request is aborted
-		return requestFunc(func(*filter.Exchange) filter.Action {
+		return requestFilterFunc(func(*filter.Exchange) filter.Action {
 			time.Sleep(mustParseDuration(v))
 			return filter.Continue
 		})
 	},
 	"remembers": func(string) filter.HTTP { // stores client data in all filter storage
-		return requestFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
 			x.State.Set("user", "ann", filter.NotShared)
 			x.SetLocal("test", "ann")
@@ -152,7 +152,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	// panics if a body contains v.
-	"panics": func(v string) filter.HTTP { return panickingFilter{trigger: v} },
+	"panics": func(v string) filter.HTTP { return panickingFilter{triggerText: v} },
 }
 
 // A replyObserver adds a header to the local replies of requests that did not
@@ -169,14 +169,14 @@ func (b replyObserver) OnLocalReply(x *filter.Exchange) {
 	x.Response.Fields.Append("x-stood-by", "yes")
 }
 
-type requestFunc func(*filter.Exchange) filter.Action
+type requestFilterFunc func(*filter.Exchange) filter.Action
 
-func (requestFunc) Name() string                               { return "test" }
-func (f requestFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
+func (requestFilterFunc) Name() string                               { return "test" }
+func (f requestFilterFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
 
 type panickingFilter struct {
-	testFilterName
-	trigger string
+	testFilterBase
+	triggerText string
 }
 
 func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
@@ -184,17 +184,17 @@ func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (f panickingFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if bytes.Contains(p, []byte(f.trigger)) {
+	if bytes.Contains(p, []byte(f.triggerText)) {
 		panic("a mistake")
 	}
 	return p, nil
 }
 
-type testFilterName struct{}
+type testFilterBase struct{}
 
-func (testFilterName) Name() string { return "test" }
+func (testFilterBase) Name() string { return "test" }
 
-type upperCaseFilter struct{ testFilterName }
+type upperCaseFilter struct{ testFilterBase }
 
 func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
@@ -206,13 +206,13 @@ func (upperCaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 }
 
 type bodyReadingFilter struct {
-	testFilterName
+	testFilterBase
 	limit int
 }
 
 func (f bodyReadingFilter) readAndReport(x *filter.Exchange, h *header.Fields) bool {
 	body, all, err := x.ReadBody(f.limit)
-	h.Append("x-filter", fmt.Sprintf("%q,%v", compressRuns(string(body)), all))
+	h.Append("x-filter", fmt.Sprintf("%q,%v", abbreviateRepeatedChars(string(body)), all))
 	return err == nil
 }
 
@@ -224,7 +224,7 @@ func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
 }
 func (f bodyReadingFilter) Response(x *filter.Exchange) { f.readAndReport(x, &x.Response.Fields) }
 
-type requestBodyRejecter struct{ testFilterName }
+type requestBodyRejecter struct{ testFilterBase }
 
 func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
@@ -237,7 +237,7 @@ func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-type bodySuffixFilter struct{ testFilterName }
+type bodySuffixFilter struct{ testFilterBase }
 
 func (f bodySuffixFilter) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
@@ -255,7 +255,7 @@ func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) 
 	return p, nil
 }
 
-type bodyReplacer struct{ testFilterName }
+type bodyReplacer struct{ testFilterBase }
 
 func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
@@ -267,21 +267,21 @@ func (f bodyReplacer) Response(x *filter.Exchange) {
 	x.SetBody([]byte("other"))
 }
 
-type responseReplacer struct{ testFilterName }
+type responseReplacer struct{ testFilterBase }
 
 func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
 func (responseReplacer) Response(x *filter.Exchange) {
 	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", Details: "no_coffee"})
 }
 
-type delayingFilter struct{ testFilterName }
+type bodyDelayingFilter struct{ testFilterBase }
 
-func (f delayingFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.Action {
 	f.delayBody(x, &x.Request.Fields)
 	return filter.Continue
 }
-func (f delayingFilter) Response(x *filter.Exchange) { f.delayBody(x, &x.Response.Fields) }
-func (delayingFilter) delayBody(x *filter.Exchange, h *header.Fields) {
+func (f bodyDelayingFilter) Response(x *filter.Exchange) { f.delayBody(x, &x.Response.Fields) }
+func (bodyDelayingFilter) delayBody(x *filter.Exchange, h *header.Fields) {
 	h.Del(header.ContentLength)
 	from := x.TakeBody()
 	if from == nil {
@@ -317,18 +317,18 @@ func (pipeSource) Trailer() *header.Fields { return nil }
 func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 
 // exhaustedRateLimit is a filter that rejects every request with a 429.
-type exhaustedRateLimit struct{ testFilterName }
+type alwaysRateLimitFilter struct{ testFilterBase }
 
-func (exhaustedRateLimit) Request(x *filter.Exchange) filter.Action {
+func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
 	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
 }
 
-type responseBodyFailer struct{ testFilterName }
+type responseBodyFailer struct{ testFilterBase }
 
 func (responseBodyFailer) Request(*filter.Exchange) filter.Action { return filter.Continue }
 func (responseBodyFailer) Response(x *filter.Exchange)            { x.AddBodyFilter(requestBodyFailer{}) }
 
-type requestBodyFailer struct{ testFilterName }
+type requestBodyFailer struct{ testFilterBase }
 
 func (f requestBodyFailer) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
@@ -341,7 +341,7 @@ func (requestBodyFailer) Data(p []byte, trailers *header.Fields) ([]byte, error)
 	return p, nil
 }
 
-type bodySizeFilter struct{ testFilterName }
+type bodySizeFilter struct{ testFilterBase }
 
 func (bodySizeFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(new(byteCounter))
@@ -352,7 +352,7 @@ func (bodySizeFilter) Response(x *filter.Exchange) { x.AddBodyFilter(new(byteCou
 type byteCounter int
 
 func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	if len(p) > maxFilterChunk {
+	if len(p) > maxFilterChunkBytes {
 		return nil, errors.New("a piece is longer than filters are promised")
 	}
 	if *c += byteCounter(len(p)); trailers != nil {
@@ -361,13 +361,13 @@ func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-type takeAndReturnFilter struct{ testFilterName }
+type bodyPassthroughFilter struct{ testFilterBase }
 
-func (f takeAndReturnFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.Action {
 	f.Response(x)
 	return filter.Continue
 }
-func (takeAndReturnFilter) Response(x *filter.Exchange) {
+func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 	if from := x.TakeBody(); from != nil {
 		x.SetBodySource(from)
 	}
@@ -375,7 +375,7 @@ func (takeAndReturnFilter) Response(x *filter.Exchange) {
 
 // finishMarker is a [filter.Finisher] that appends a marker to the response
 // code details.
-type finishMarker struct{ testFilterName }
+type finishMarkingFilter struct{ testFilterBase }
 
-func (finishMarker) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (finishMarker) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }
+func (finishMarkingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (finishMarkingFilter) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }

@@ -47,14 +47,14 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		}
 		e.env.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.BindRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local)
+		bound := c.BindingForRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local)
 		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head,
 			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
 	}
 }
 
 func sendMirror(
-	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Binding, head *message.Head, body *mirrorBody,
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnBinding, head *message.Head, body *mirrorBody,
 	noBody bool, v message.Version,
 ) {
 	defer body.release()
@@ -121,7 +121,7 @@ func discardResponse(up message.Stream, head *message.Head) error {
 // maxMirrorBacklog is how many bytes a mirrored request may lag behind the
 // original before it is canceled. It equals Envoy's default connection buffer
 // limit.
-const maxMirrorBacklog = 1 << 20
+const maxMirrorBacklogBytes = 1 << 20
 
 // A mirrorBody queues the body bytes that have arrived for the original request
 // but have not yet been sent to a mirror. Adding bytes never blocks the
@@ -131,17 +131,17 @@ type mirrorBody struct {
 	ctx    context.Context    //nolint:containedctx // done when the mirrored request ends
 	cancel context.CancelFunc // aborts the mirrored request
 
-	mu       sync.Mutex
-	cond     sync.Cond
-	pending  []byte
-	trailer  *header.Fields
-	complete bool // the whole body has been queued
+	mu           sync.Mutex
+	cond         sync.Cond
+	pendingBytes []byte
+	trailer      *header.Fields
+	complete     bool // the whole body has been queued
 }
 
 // newMirrorBody returns a mirror body that starts with the bytes received so
 // far. Bytes that arrive later are added to it.
 func (b *requestBody) newMirrorBody() *mirrorBody {
-	c := &mirrorBody{budget: b.e.env.Budget}
+	c := &mirrorBody{budget: b.e.env.MemoryBudget}
 	c.cond.L = &c.mu
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	context.AfterFunc(c.ctx, func() {
@@ -178,10 +178,10 @@ func (c *mirrorBody) enqueue(p []byte) {
 	defer c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil || len(p) == 0:
-	case len(c.pending)+len(p) > maxMirrorBacklog || !c.budget.Hold(int64(len(p))):
+	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.budget.Hold(int64(len(p))):
 		c.cancel()
 	default:
-		c.pending = append(c.pending, p...)
+		c.pendingBytes = append(c.pendingBytes, p...)
 		c.cond.Signal()
 	}
 }
@@ -210,8 +210,8 @@ func (c *mirrorBody) release() {
 	c.cancel()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.budget.Release(int64(len(c.pending)))
-	c.pending = nil
+	c.budget.Release(int64(len(c.pendingBytes)))
+	c.pendingBytes = nil
 }
 
 // send writes the body to up as it arrives. It does not return errors, because
@@ -223,11 +223,11 @@ func (c *mirrorBody) send(up message.Stream) {
 	var spare []byte
 	for {
 		c.mu.Lock()
-		for len(c.pending) == 0 && !c.complete && c.ctx.Err() == nil {
+		for len(c.pendingBytes) == 0 && !c.complete && c.ctx.Err() == nil {
 			c.cond.Wait()
 		}
-		p, last := c.pending, c.complete
-		c.pending = spare[:0]
+		p, last := c.pendingBytes, c.complete
+		c.pendingBytes = spare[:0]
 		c.mu.Unlock()
 		_, err := up.Write(p)
 		c.budget.Release(int64(len(p)))

@@ -10,18 +10,18 @@ import (
 // backlog is canceled and releases its memory.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 30)},
+	e.env, e.downstream = &Env{MemoryBudget: h2.NewBudget(1 << 30)},
 		&chunkedResponseStream{chunks: []string{"more", "to come"}}
 	c := e.body.newMirrorBody()
-	c.enqueue(make([]byte, maxMirrorBacklog-1))
-	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.env.Budget.Held() != maxMirrorBacklog {
-		t.Errorf("as far as it may: %v, holds %d", c.ctx.Err(), e.env.Budget.Held())
+	c.enqueue(make([]byte, maxMirrorBacklogBytes-1))
+	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.env.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
+		t.Errorf("as far as it may: %v, holds %d", c.ctx.Err(), e.env.MemoryBudget.HeldBytes())
 	}
 	if c.enqueue([]byte("x")); c.ctx.Err() == nil {
 		t.Error("it may fall further behind")
 	}
 	c.release()
-	if c.enqueue([]byte("x")); e.env.Budget.Held() != 0 {
-		t.Errorf("it holds %d bytes after its end", e.env.Budget.Held())
+	if c.enqueue([]byte("x")); e.env.MemoryBudget.HeldBytes() != 0 {
+		t.Errorf("it holds %d bytes after its end", e.env.MemoryBudget.HeldBytes())
 	}
 }

@@ -25,26 +25,26 @@ import (
 // without a complete upstream response. Filters supply their own replies when
 // they deny a request. A nil *endReason means that nothing has failed.
 type endReason struct {
-	status  int
-	flag    telemetry.Flag
-	details string
-	body    string         // body of the local reply
-	cause   failures.Cause // for the failure log
+	status              int
+	responseFlag        telemetry.Flag
+	responseCodeDetails string
+	replyBody           string         // body of the local reply
+	cause               failures.Cause // for the failure log
 	// explanation is added to the failure log. For a timeout, it is the name of
 	// the setting.
 	explanation string
-	class       endClass
+	class       endReasonClass
 	retryOn     route.RetryOn // retry conditions that match this reason
 }
 
 // endClass is a bit set of the properties of an [endReason].
-type endClass uint8
+type endReasonClass uint8
 
 const (
-	classTimeout  endClass = 1 << iota // a timer ended the request or attempt
-	classPerTry                        // a per-try timeout; a retry may follow
-	classStream                        // a timeout of the whole stream
-	classEndpoint                      // attributable to the attempt's endpoint
+	classTimeout       endReasonClass = 1 << iota // a timer ended the request or attempt
+	classPerTryTimeout                            // a per-try timeout; a retry may follow
+	classStream                                   // a timeout of the whole stream
+	classEndpoint                                 // attributable to the attempt's endpoint
 )
 
 // retryOnAnyReset holds the retry conditions that match every attempt that ends
@@ -61,9 +61,9 @@ const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryRe
 var (
 	// Timeouts.
 	perTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
-		failures.TryTimeout, "perTryTimeout", classTimeout|classPerTry, retryOnAnyReset)
+		failures.TryTimeout, "perTryTimeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
 	perTryIdleTimeout = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout",
-		failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTry, retryOnAnyReset)
+		failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
 	routeTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
 		failures.RouteTimeout, "timeout", classTimeout, 0)
 	streamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
@@ -81,7 +81,7 @@ var (
 
 	// configChanged means that a push ended the request. See recheck.go.
 	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
-		recheck.DrainSetting, 0, 0)
+		recheck.DrainSettingName, 0, 0)
 
 	// Failures of an attempt before the response headers arrive. The client
 	// receives the reply only if there is no retry.
@@ -163,7 +163,7 @@ var allEndReasons []*endReason
 // newEndReason creates an end reason and adds it to allEndReasons. flag is the
 // short name of a response flag, such as "UT".
 func newEndReason(
-	status int, flag, details, text string, cause failures.Cause, explanation string, kind endClass,
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind endReasonClass,
 	retry route.RetryOn,
 ) *endReason {
 	f, err := telemetry.ParseFlag(flag)
@@ -175,14 +175,14 @@ func newEndReason(
 	return k
 }
 
-func (k *endReason) hasClass(class endClass) bool { return k != nil && k.class&class != 0 }
+func (k *endReason) hasClass(class endReasonClass) bool { return k != nil && k.class&class != 0 }
 
 // reply returns the local reply that the client receives for k.
 func (k *endReason) reply() filter.Reply {
-	if k.details == "{}" {
+	if k.responseCodeDetails == "{}" {
 		return k.resetReply("", false)
 	}
-	a := filter.Reply{Status: k.status, Flag: k.flag, Details: k.details, Body: k.body, Cause: k.cause}
+	a := filter.Reply{Status: k.status, Flag: k.responseFlag, Details: k.responseCodeDetails, Body: k.replyBody, Cause: k.cause}
 	if !k.hasClass(classTimeout) {
 		a.Reason = k.explanation
 	}
@@ -201,7 +201,7 @@ func (k *endReason) replyWithReason(reason string) filter.Reply {
 // is the connection's error, or "". retried is true if there were earlier
 // attempts.
 func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
-	reported, details := "reset reason: ", k.body
+	reported, details := "reset reason: ", k.replyBody
 	if retried {
 		reported = "retried and the latest reset reason: "
 	}
@@ -209,18 +209,18 @@ func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: k.status, Flag: k.flag, Cause: k.cause, Details: resetDetails("before", details),
-		Body: "upstream connect error or disconnect/reset before headers. " + reported + k.body,
+		Status: k.status, Flag: k.responseFlag, Cause: k.cause, Details: resetDetails("before", details),
+		Body: "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
 	}
 }
 
 // lateResetDetails returns the response code details for an attempt that was
 // reset after its response had started.
 func (k *endReason) lateResetDetails() string {
-	if k.details != "{}" {
-		return k.details
+	if k.responseCodeDetails != "{}" {
+		return k.responseCodeDetails
 	}
-	return resetDetails("after", k.body)
+	return resetDetails("after", k.replyBody)
 }
 
 func resetDetails(when, reason string) string {
@@ -238,19 +238,19 @@ func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 		r.Body = ""
 	}
 	// Envoy detects this in its connection manager, not in its codec.
-	if m.Details == missingHost.details {
+	if m.Details == missingHost.responseCodeDetails {
 		r.Body, r.Flag = "", telemetry.FlagNone
 	}
 	// The headers are valid, but there is no memory for them.
 	if m.Status == http.StatusServiceUnavailable {
-		r.Flag, r.Cause = overloaded.flag, failures.Overload
+		r.Flag, r.Cause = overloaded.responseFlag, failures.Overload
 	}
 	return r
 }
 
 // timeoutReply records the expired timeout k and returns its local reply.
 func (e *exchange) timeoutReply(k *endReason) filter.Reply {
-	e.ensureCold().expiredTimeout = k
+	e.ensureRarelyUsedState().expiredTimeout = k
 	r := k.reply()
 	if k.hasClass(classStream) && k != requestTimeout && e.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
@@ -269,13 +269,13 @@ type attemptFailure struct {
 	staleConn bool
 	// notSent is true if the connection stopped accepting requests before the
 	// headers were written, so the endpoint received nothing.
-	notSent bool
+	requestNotSent bool
 	// unresponsive is true if the endpoint was found to be unresponsive while
 	// the request waited for a connection, and other endpoints exist.
-	unresponsive bool
-	host         *cluster.Host // the host that failed to connect or respond
-	err          error         // the connection or response error
-	poolLimit    string        // the connection pool limit that was hit
+	endpointUnresponsive bool
+	host                 *cluster.Host // the host that failed to connect or respond
+	err                  error         // the connection or response error
+	poolLimitSetting     string        // the connection pool limit that was hit
 }
 
 // waitForRetry reports whether another attempt follows the failure f. If so, it
@@ -296,11 +296,11 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	case f.endReason == retriableResponse: // decided when the response arrived
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
-	case (f.notSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestExcluded) && !s.resent:
-		s.resent = true
+	case (f.requestNotSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestNotRetriable) && !s.resentOutsidePolicy:
+		s.resentOutsidePolicy = true
 		e.env.Stats.Retries.Add(1)
 		return true
-	case s.retryOn&f.retryOn == 0 || !e.acquireRetry():
+	case s.retryOn&f.retryOn == 0 || !e.acquireRetrySlot():
 		return false
 	}
 	e.env.Stats.Retries.Add(1)
@@ -317,7 +317,7 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 // acquireRetry reports whether the retry policy's limit and the cluster's
 // circuit breaker allow another retry. If so, it takes a circuit breaker slot,
 // which proxyWithRetries releases when that attempt ends.
-func (e *exchange) acquireRetry() bool {
+func (e *exchange) acquireRetrySlot() bool {
 	s := &e.retry
 	switch {
 	case e.attemptIndex < s.maxRetries && e.cluster.TryBeginRetry():
@@ -336,7 +336,7 @@ func (e *exchange) acquireRetry() bool {
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.retry
 	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&
-		e.acquireRetry()
+		e.acquireRetrySlot()
 }
 
 // isRetriableResponse reports whether the response h matches the retry
@@ -393,9 +393,9 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 		e.sendLocalReply(*r)
 		return
 	}
-	t := e.ensureCold()
-	t.host, t.err, t.poolLimit = f.host, f.err, f.poolLimit
-	t.reusedConnection = f.staleConn && !e.retry.resent // two in a row are not a race
+	t := e.ensureRarelyUsedState()
+	t.host, t.err, t.poolLimitSetting = f.host, f.err, f.poolLimitSetting
+	t.reusedConnection = f.staleConn && !e.retry.resentOutsidePolicy // two in a row are not a race
 	var r filter.Reply
 	switch {
 	case f.endReason == configChanged:
@@ -403,7 +403,7 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 		return
 	case f.hasClass(classTimeout):
 		r = e.timeoutReply(f.endReason)
-	case f.details == "{}":
+	case f.responseCodeDetails == "{}":
 		r = f.resetReply(f.transportReason, e.attemptIndex > 0)
 	default:
 		r = f.reply()
@@ -434,7 +434,7 @@ func (e *exchange) abortResponse(err error) {
 	case !reason.hasClass(classTimeout) && reason != downstreamAborted && e.responseFilters.failedLocally(err):
 		e.recordBodyFilterError(err)
 	default:
-		t := e.ensureCold()
+		t := e.ensureRarelyUsedState()
 		t.cause = failures.CutOff
 		if reason.hasClass(classTimeout) {
 			t.cause, t.expiredTimeout = reason.cause, reason
@@ -442,7 +442,7 @@ func (e *exchange) abortResponse(err error) {
 		if reason == connTerminated && e.lease.Stream.Version() != message.HTTP2 {
 			reason = protocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordOutcome(reason.flag, reason.lateResetDetails())
+		e.recordFlagAndDetails(reason.responseFlag, reason.lateResetDetails())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -460,8 +460,8 @@ func (e *exchange) recordBodyFilterError(err error) {
 			Reason: reported.Reason,
 		}
 	}
-	e.recordOutcome(r.Flag, r.Details)
-	t := e.ensureCold()
+	e.recordFlagAndDetails(r.Flag, r.Details)
+	t := e.ensureRarelyUsedState()
 	t.cause, t.reason = r.Cause, r.Reason
 }
 
@@ -474,12 +474,12 @@ func (e *exchange) recordDownstreamReset() {
 		!reason.ConnLost {
 		k = clientReset
 	}
-	e.recordOutcome(k.flag, k.details)
+	e.recordFlagAndDetails(k.responseFlag, k.responseCodeDetails)
 }
 
 // recordOutcome adds flag to the record, and sets the response code details
 // unless details is empty.
-func (e *exchange) recordOutcome(flag telemetry.Flag, details string) {
+func (e *exchange) recordFlagAndDetails(flag telemetry.Flag, details string) {
 	e.rec.Flags.Set(flag)
 	if details != "" {
 		e.rec.ResponseCodeDetails = details

@@ -17,8 +17,8 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		if r == retriableResponse { // the upstream response is forwarded
 			continue
 		}
-		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError ||
-			r.details == "{}" && r.body == "" {
+		if r.responseCodeDetails == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError ||
+			r.responseCodeDetails == "{}" && r.replyBody == "" {
 			t.Errorf("ending %d: %+v", k, r)
 		}
 	}

@@ -23,27 +23,27 @@ import (
 // recheckState is the state of a request that only a recheck reads. It is
 // allocated separately to keep the exchange's hot fields in few cache lines.
 type recheckState struct {
-	chains     ChainResolver // nil if the request is never rechecked
-	sharedConn *filter.Conn  // the original of exchange.connCopy
-	snapshots  recheck.Snapshots
+	chainResolver ChainResolver // nil if the request is never rechecked
+	sharedConn    *filter.Conn  // the original of exchange.connCopy
+	snapshots     recheck.RequestSnapshots
 	// responding is set just before the headers of a response with a body are
 	// sent to the client.
-	responding atomic.Bool
+	responseStarted atomic.Bool
 
 	// The following fields are guarded by deadlines.mu.
 
 	checkedChain *compiled.Chain // the chain that result applies to
 	result       recheck.Result
 	denial       *filter.Denial // the latest denial, for the response and the log
-	drainTimer   recheck.Timer
+	drainTimer   recheck.DrainTimer
 }
 
 // Recheck applies the active configuration to all requests that have an
 // upstream stream. Other requests recheck themselves before their next attempt.
 // Recheck does not wait for the network.
 func (env *Env) Recheck() {
-	for _, e := range env.pool.listLive() {
-		if generation, chains := e.pinRequest(); chains != nil {
+	for _, e := range env.exchangePool.liveExchanges() {
+		if generation, chains := e.identifyCurrentRequest(); chains != nil {
 			chain, tunnel := chains.Current()
 			e.recheck(generation, chain, tunnel, true)
 		}
@@ -53,23 +53,23 @@ func (env *Env) Recheck() {
 // pinRequest returns the generation and the chain resolver of the request that
 // is using e. The resolver is nil if no request with an upstream stream is
 // using e.
-func (e *exchange) pinRequest() (generation uint64, chains ChainResolver) {
+func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.upstream == nil || e.chains == nil {
+	if d.upstream == nil || e.chainResolver == nil {
 		return 0, nil
 	}
 	// The next request that uses e gets a new generation.
 	d.hasTimers = true
-	return d.generation, e.chains
+	return d.generation, e.chainResolver
 }
 
 // recheckBeforeAttempt applies a push that happened while the request had no
 // upstream stream. It returns the end reason if the request must not be sent,
 // and nil otherwise.
 func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
-	generation, _ := e.pinRequest()
+	generation, _ := e.identifyCurrentRequest()
 	e.recheck(generation, chain, tunnel, e.wasSent())
 	return e.expiredReason()
 }
@@ -87,11 +87,11 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 		d.mu.Unlock()
 		return
 	}
-	result := tunnel.Or(e.resultLocked(chain))
-	resetNow := result.Action == recheck.Deny && (!sent || e.snapshots.IsUpgrade() || e.responding.Load())
-	if !e.lease.DialGeneration().AllowsLongLived() {
+	result := tunnel.MoreSevere(e.recheckResultLocked(chain))
+	resetNow := result.Action == recheck.Deny && (!sent || e.snapshots.IsUpgrade() || e.responseStarted.Load())
+	if !e.lease.DialGeneration().AllowsLongLivedStreams() {
 		// The upstream now requires stricter TLS than this connection has.
-		result = result.Or(recheck.Result{Action: recheck.Drain})
+		result = result.MoreSevere(recheck.Result{Action: recheck.Drain})
 		resetNow = resetNow || e.snapshots.IsUpgrade()
 	}
 	e.denial = result.Denial
@@ -109,7 +109,7 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 }
 
 // resultLocked compares chain with the one that admitted the request.
-func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
+func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Result{Action: recheck.Drain}
 	}
@@ -117,7 +117,7 @@ func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
 		e.checkedChain = chain
 		e.result = recheck.Request(e.http.RecheckPlan, chain.HTTP.RecheckPlan, &e.snapshots, recheck.FixedAttributes{
 			Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
-			Claimed: e.x.Claimed, IgnorePathParameters: e.x.IgnorePathParameters,
+			Claimed: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 		})
 	}
 	return e.result
@@ -130,12 +130,12 @@ func (e *exchange) recordConfigChange() *filter.Denial {
 	denial := e.denial
 	e.deadlines.mu.Unlock()
 	if denial == nil {
-		e.recordOutcome(configChanged.flag, configChanged.details)
-		t := e.ensureCold()
+		e.recordFlagAndDetails(configChanged.responseFlag, configChanged.responseCodeDetails)
+		t := e.ensureRarelyUsedState()
 		t.cause, t.expiredTimeout = configChanged.cause, configChanged
 		return nil
 	}
-	e.recordOutcome(denial.Flag, denial.Details)
+	e.recordFlagAndDetails(denial.Flag, denial.Details)
 	e.rec.Authz = denial.Authz
 	return denial
 }
@@ -155,24 +155,24 @@ func (e *exchange) abortForConfigChange() {
 
 // An Admission holds what a tunnel needs to recheck the CONNECT request that
 // opened it. It is not safe for concurrent use.
-type Admission struct {
+type TunnelAdmission struct {
 	// Chains finds the chain that would serve the CONNECT request now.
-	Chains ChainResolver
+	ChainResolver ChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
 	// NetworkPlan describes the network filters that Conn has passed.
-	NetworkPlan *recheck.Plan
+	NetworkPlan *recheck.FilterPlan
 
-	plan      *recheck.Plan
-	snapshots *recheck.Snapshots // read-only, and possibly shared with other tunnels
+	httpFilterPlan *recheck.FilterPlan
+	snapshots      *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
 }
 
 // admission returns the admission of a CONNECT request. It stays valid after e
 // is reused.
-func (e *exchange) admission() *Admission {
-	a := &Admission{
-		Chains: e.chains, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
-		plan: e.http.RecheckPlan, snapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.snapshots),
+func (e *exchange) tunnelAdmission() *TunnelAdmission {
+	a := &TunnelAdmission{
+		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
+		httpFilterPlan: e.http.RecheckPlan, snapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.snapshots),
 	}
 	if a.Conn == &e.connCopy {
 		a.Conn = e.sharedConn
@@ -182,6 +182,6 @@ func (e *exchange) admission() *Admission {
 
 // Recheck compares the HTTP filters of h with those that admitted the CONNECT
 // request.
-func (a *Admission) Recheck(h *compiled.HTTPManager) recheck.Result {
-	return recheck.Request(a.plan, h.RecheckPlan, a.snapshots, recheck.FixedAttributes{Conn: a.Conn})
+func (a *TunnelAdmission) Recheck(h *compiled.HTTPManager) recheck.Result {
+	return recheck.Request(a.httpFilterPlan, h.RecheckPlan, a.snapshots, recheck.FixedAttributes{Conn: a.Conn})
 }

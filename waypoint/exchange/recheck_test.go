@@ -20,38 +20,38 @@ import (
 // are passive, and all other filters are guards.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
-		h.RecheckPlan = new(recheck.Plan)
+		h.RecheckPlan = new(recheck.FilterPlan)
 	}
 	sum := sha256.Sum256([]byte(spec))
-	key := recheck.Key(sum[:])
+	key := recheck.FilterConfigKey(sum[:])
 	switch name, value, _ := strings.Cut(spec, " "); name {
 	case "policy":
-		h.RecheckPlan.AddPolicy(key, headerPolicy(value))
-		h.Filters = append(h.Filters, compiled.NewFilter(headerPolicy(value)))
+		h.RecheckPlan.AddPolicy(key, headerDenyPolicy(value))
+		h.Filters = append(h.Filters, compiled.NewFilter(headerDenyPolicy(value)))
 	case "limits", "sleeps":
-		h.Filters = append(h.Filters, filterNamed(spec))
+		h.Filters = append(h.Filters, testFilterByName(spec))
 	default:
-		f := filterNamed(spec)
+		f := testFilterByName(spec)
 		f.IsRecheckStage = true
-		h.RecheckPlan.AddGuard(key)
+		h.RecheckPlan.AddRejectingFilter(key)
 		h.Filters = append(h.Filters, f)
 	}
 }
 
 // headerPolicy denies requests that have the header NAME:VALUE.
-type headerPolicy string
+type headerDenyPolicy string
 
-func (headerPolicy) Name() string        { return "policy" }
-func (headerPolicy) MarksRequests() bool { return false }
+func (headerDenyPolicy) Name() string        { return "policy" }
+func (headerDenyPolicy) MarksRequests() bool { return false }
 
-func (p headerPolicy) Request(x *filter.Exchange) filter.Action {
+func (p headerDenyPolicy) Request(x *filter.Exchange) filter.Action {
 	if denial, _ := p.Reevaluate(x, false); denial != nil {
 		return x.Reply(filter.Reply{Status: 403, Details: denial.Details})
 	}
 	return filter.Continue
 }
 
-func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
+func (p headerDenyPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
 	name, value, _ := strings.Cut(string(p), ":")
 	if got, _ := x.Request.Get(name); stale || got != value {
 		return nil, !stale
@@ -111,12 +111,12 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 
 func TestPinRequestNeedsUpstream(t *testing.T) {
 	e := newExchange()
-	e.chains, e.generation = newTestEnv(t), 5
-	if _, chains := e.pinRequest(); chains != nil || e.hasTimers {
+	e.chainResolver, e.generation = newTestEnv(t), 5
+	if _, chains := e.identifyCurrentRequest(); chains != nil || e.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
 	e.upstream = stubStream{}
-	if generation, chains := e.pinRequest(); generation != 5 || chains == nil {
+	if generation, chains := e.identifyCurrentRequest(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.deadlines.release(); e.generation == 5 {

@@ -20,7 +20,7 @@ import (
 // prepareRequest validates, normalizes and sanitizes the request headers before
 // filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
-	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() ||
+	if !e.checkAuthorityAndPath() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() ||
 		!e.normalizePath() {
 		return false
 	}
@@ -77,7 +77,7 @@ func (e *exchange) normalizeHost() {
 
 // checkTarget normalizes the authority and validates the authority and path. It
 // returns false if it has rejected the request.
-func (e *exchange) checkTarget() bool {
+func (e *exchange) checkAuthorityAndPath() bool {
 	h := &e.req
 	e.normalizeHost()
 	switch {
@@ -295,7 +295,7 @@ func (e *exchange) resolveClientAddress() bool {
 	client, ok := addressFromXFF(fields, hops)
 	if len(e.http.AddressDetectors) > 0 {
 		var status int
-		if client, status = e.detectClient(); status != 0 {
+		if client, status = e.detectClientAddress(); status != 0 {
 			rejection := noClientIP.reply()
 			rejection.Status = status
 			e.sendLocalReply(rejection)
@@ -306,7 +306,7 @@ func (e *exchange) resolveClientAddress() bool {
 	if ok && trusted {
 		r.DownstreamRemote, r.DownstreamDirectRemote = netip.AddrPortFrom(client, 0), e.x.Conn.Remote
 	} else if ok {
-		e.x.Claimed = client
+		e.x.UntrustedClientAddr = client
 	}
 	if e.http.UseRemoteAddress {
 		e.setForwardedHeaders()

@@ -98,7 +98,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 				},
 			}
 			e.start = time.Now()
-			e.copyResponse(&chunkedResponseStream{chunks: c.chunks})
+			e.copyResponseBody(&chunkedResponseStream{chunks: c.chunks})
 			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
 			if !ok || (last >= each) != c.late || e.phase != phaseComplete {
 				t.Errorf("%q: the last byte came after %v (%v)", c.chunks, last, ok)
@@ -136,8 +136,8 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
 	e, up := &exchange{requestState: requestState{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
 		&socketResponseStream{remaining: size}
-	e.copyResponse(up)
-	if e.phase != phaseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunk+1 {
+	e.copyResponseBody(up)
+	if e.phase != phaseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunkBytes+1 {
 		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.phase == phaseComplete)
 	}
 }

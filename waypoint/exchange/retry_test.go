@@ -28,7 +28,7 @@ func TestRetryOnMatchesResets(t *testing.T) {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
 			if got := s.retryOn&k.retryOn != 0; got != slices.Contains(want, k) {
-				t.Errorf("%q: %s %s: %v", on, k.details, k.body, got)
+				t.Errorf("%q: %s %s: %v", on, k.responseCodeDetails, k.replyBody, got)
 			}
 		}
 	}
@@ -43,7 +43,7 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 		f            attemptFailure
 		want         bool
 	}{
-		{"not sent", "POST", attemptFailure{endReason: refusedStream, notSent: true}, true},
+		{"not sent", "POST", attemptFailure{endReason: refusedStream, requestNotSent: true}, true},
 		{"refused", "GET", attemptFailure{endReason: refusedStream}, false},
 		{"a kept connection ended", "GET", attemptFailure{endReason: connTerminated, staleConn: true}, true},
 		{"a kept connection ended", "POST", attemptFailure{endReason: connTerminated, staleConn: true}, false},
@@ -311,7 +311,7 @@ func TestClassifySendError(t *testing.T) {
 		}
 		got := ""
 		if f := a.classifySendError(c.err); f != nil {
-			got = f.body + map[bool]string{true: ", unsent"}[f.notSent]
+			got = f.replyBody + map[bool]string{true: ", unsent"}[f.requestNotSent]
 		}
 		if got != c.want {
 			t.Errorf("%+v: %q", c, got)

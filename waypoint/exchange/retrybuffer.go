@@ -4,9 +4,9 @@ package exchange
 // another attempt. As in Envoy, it is the request's buffer limit. Without a
 // retry policy, only a stale connection causes another attempt, which does not
 // justify a large buffer.
-func (b *requestBody) retryLimit() int {
+func (b *requestBody) retryBufferLimit() int {
 	if !b.hasRetryPolicy {
-		return replayLimit
+		return replayLimitBytes
 	}
 	return b.e.x.BodyLimit()
 }
@@ -16,14 +16,14 @@ func (b *requestBody) retryLimit() int {
 // gets no memory fails its request, so retries leave half of the budget to
 // filters.
 func (b *requestBody) reserveForRetry(size int) bool {
-	if size <= replayLimit || size <= cap(b.buffered) && b.reservedBytes > 0 {
+	if size <= replayLimitBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true
 	}
-	budget := b.e.env.Budget
-	capacity := min(max(2*cap(b.buffered), size), b.retryLimit())
+	budget := b.e.env.MemoryBudget
+	capacity := min(max(2*cap(b.buffered), size), b.retryBufferLimit())
 	more := int64(capacity) - b.reservedBytes
 	if more > 0 {
-		if budget != nil && budget.Held()+more > budget.Capacity()/2 || !budget.Hold(more) {
+		if budget != nil && budget.HeldBytes()+more > budget.HoldCapacity()/2 || !budget.Hold(more) {
 			return false
 		}
 		b.reservedBytes += more
@@ -35,10 +35,10 @@ func (b *requestBody) reserveForRetry(size int) bool {
 // discardBuffer drops the buffered part of the body, which rules out a retry.
 func (b *requestBody) discardBuffer() {
 	b.discarded, b.buffered = true, b.buffered[:0]
-	if cap(b.buffered) > replayLimit {
+	if cap(b.buffered) > replayLimitBytes {
 		b.buffered = nil
 	}
-	b.releaseBudget(b.e.env.Budget)
+	b.releaseBudget(b.e.env.MemoryBudget)
 }
 
 // releaseRetryBuffer frees the retry buffer when the response begins, because
@@ -46,7 +46,7 @@ func (b *requestBody) discardBuffer() {
 // pump forwards.
 func (b *requestBody) releaseRetryBuffer() {
 	switch {
-	case b.isPumping():
+	case b.isCopyingInBackground():
 		b.responseStarted.Store(true)
 	case b.reservedBytes > 0:
 		b.fullyBuffered.Store(false)

@@ -113,18 +113,18 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			tracer, spans := newZipkinTracer(t)
 			w := newTestEnv(t)
 			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
-			w.http.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"},
+			w.httpManager.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"},
 				[]string{"sees x-request-id x-b3-sampled"}
 			var callout message.Head
 			var e *exchange
-			w.http.Filters = []compiled.Filter{
-				compiled.NewFilter(requestFunc(func(x *filter.Exchange) filter.Action {
+			w.httpManager.Filters = []compiled.Filter{
+				compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
 					x.InjectTrace(&callout)
 					return filter.Continue
 				})),
 			}
-			w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
-				e = (*exchange)(r.Metadata.(*logMetadata))
+			w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+				e = (*exchange)(r.Metadata.(*accessLogMetadata))
 				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked ||
 					r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
 					t.Errorf("%s: %+v", c.request, r)
@@ -151,8 +151,8 @@ func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	h := &message.Head{Authority: "a", Fields: parseFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }
 	j, c := (*joinedHeaders)(h), (*traceCarrier)(h)
-	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(FindHeader("b3")(j)),
-		value(FindHeader("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
+	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(HeaderGetter("b3")(j)),
+		value(HeaderGetter("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
 		t.Error(got)
 	}
 	c.Del(tracing.B3)
@@ -160,7 +160,7 @@ func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 		t.Error(formatFields(&h.Fields))
 	}
 	for _, name := range []string{"host", "connection", "upgrade", "x-mine"} {
-		if FindHeader(name) != nil {
+		if HeaderGetter(name) != nil {
 			t.Errorf("%s is looked for among the well-known fields", name)
 		}
 	}

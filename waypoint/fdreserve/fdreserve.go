@@ -20,7 +20,7 @@ import (
 
 // A Reserve rejects new connections when few file descriptors are left.
 type Reserve struct {
-	Rejected atomic.Uint64 // number of rejected connections
+	RejectedConns atomic.Uint64 // number of rejected connections
 
 	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
 	// of it that connections may use. Both are 0 if the limit is unknown.
@@ -57,7 +57,7 @@ func (r *Reserve) checkSocket(c syscall.RawConn) error {
 	if err := c.Control(func(fd uintptr) { number = uint64(fd) }); err != nil || number < r.maxConnFD {
 		return nil //nolint:nilerr // a closed socket uses no descriptor
 	}
-	r.Rejected.Add(1)
+	r.RejectedConns.Add(1)
 	if now := time.Now().Unix(); now-r.lastLoggedAt.Load() >= 60 {
 		r.lastLoggedAt.Store(now)
 		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.fdLimit, "kept",

@@ -197,10 +197,10 @@ type Callbacks interface {
 	SetBodySource(s BodySource)
 	// Hold reserves memory that the filter retains until the request ends. It
 	// returns false and reserves nothing if the memory budget is exhausted.
-	Hold(bytes int) bool
+	HoldMemory(bytes int) bool
 	// Reserve returns a new, empty reservation for a buffer whose size changes.
 	// It is released when the request ends.
-	Reserve() *Reservation
+	NewReservation() *Reservation
 
 	// Wait sleeps for d. It returns false if the client disconnects or a
 	// timeout expires first.

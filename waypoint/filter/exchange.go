@@ -33,7 +33,7 @@ type Exchange struct {
 	Record *telemetry.Record
 	// Claimed is a client address from x-forwarded-for that is not trusted.
 	// Only DENY policies match against it.
-	Claimed netip.Addr
+	UntrustedClientAddr netip.Addr
 	// State is the request's filter state. [Exchange.FilterState] falls back to
 	// Conn.State for keys that it lacks.
 	State State
@@ -42,9 +42,9 @@ type Exchange struct {
 	// filter counts them. The filter that sets it must clear it in Finish.
 	GRPCMessages *MessageCounts
 
-	locals    []localValue
-	reply     Reply
-	bodyLimit int // set by SetBodyLimit; 0 if it was not called
+	filterLocals []filterLocalValue
+	pendingReply Reply
+	bodyLimit    int // set by SetBodyLimit; 0 if it was not called
 }
 
 // ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
@@ -76,14 +76,14 @@ type MessageCounts struct {
 }
 
 // A localValue is the per-request state of one filter.
-type localValue struct{ owner, value any }
+type filterLocalValue struct{ owner, value any }
 
 // Local returns the value that the filter owner stored with [Exchange.SetLocal]
 // for this request, or nil if there is none.
 func (x *Exchange) Local(owner any) any {
-	for i := range x.locals {
-		if x.locals[i].owner == owner {
-			return x.locals[i].value
+	for i := range x.filterLocals {
+		if x.filterLocals[i].owner == owner {
+			return x.filterLocals[i].value
 		}
 	}
 	return nil
@@ -92,8 +92,8 @@ func (x *Exchange) Local(owner any) any {
 // ResetLocals clears the values stored with SetLocal and the limit set with
 // SetBodyLimit. It is called when the request has ended.
 func (x *Exchange) ResetLocals() {
-	clear(x.locals)
-	x.locals, x.bodyLimit = x.locals[:0], 0
+	clear(x.filterLocals)
+	x.filterLocals, x.bodyLimit = x.filterLocals[:0], 0
 }
 
 // Reset clears everything that a request has stored in x, and keeps the
@@ -102,29 +102,29 @@ func (x *Exchange) Reset() {
 	x.ResetLocals()
 	x.Metadata.Reset()
 	x.State.Reset()
-	x.Conn, x.Response, x.Claimed, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
+	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
 }
 
 // SetLocal stores value for the filter owner until the request ends. A nil
 // value removes the entry. SetLocal may be called only from Request, Response
 // and Finish, because the request body is processed on another goroutine.
 func (x *Exchange) SetLocal(owner, value any) {
-	for i := range x.locals {
-		if x.locals[i].owner != owner {
+	for i := range x.filterLocals {
+		if x.filterLocals[i].owner != owner {
 			continue
 		}
 		if value == nil {
-			last := len(x.locals) - 1
-			x.locals[i] = x.locals[last]
-			x.locals[last] = localValue{}
-			x.locals = x.locals[:last]
+			last := len(x.filterLocals) - 1
+			x.filterLocals[i] = x.filterLocals[last]
+			x.filterLocals[last] = filterLocalValue{}
+			x.filterLocals = x.filterLocals[:last]
 			return
 		}
-		x.locals[i].value = value
+		x.filterLocals[i].value = value
 		return
 	}
 	if value != nil {
-		x.locals = append(x.locals, localValue{owner, value})
+		x.filterLocals = append(x.filterLocals, filterLocalValue{owner, value})
 	}
 }
 
@@ -155,19 +155,19 @@ func (r *Reply) Error() string { return r.Details }
 // Reply ends the request with the local reply r. It returns [Stop], which the
 // filter must return from Request.
 func (x *Exchange) Reply(r Reply) Action {
-	x.reply = r
+	x.pendingReply = r
 	return Stop
 }
 
 // HasReply reports whether a filter has called [Exchange.Reply]. It is intended
 // for package exchange.
-func (x *Exchange) HasReply() bool { return x.reply.Status != 0 }
+func (x *Exchange) HasReply() bool { return x.pendingReply.Status != 0 }
 
 // TakeReply returns the local reply that a filter has set, and clears it. It is
 // intended for package exchange.
 func (x *Exchange) TakeReply() Reply {
-	r := x.reply
-	x.reply = Reply{}
+	r := x.pendingReply
+	x.pendingReply = Reply{}
 	return r
 }
 

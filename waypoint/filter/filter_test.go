@@ -143,7 +143,7 @@ func TestSetLocalKeepsValuePerFilter(t *testing.T) {
 		t.Errorf("%v, %v", x.Local(a), x.Local(b))
 	}
 	x.SetLocal(b, nil)
-	if len(x.locals) != 0 {
+	if len(x.filterLocals) != 0 {
 		t.Error("something is left")
 	}
 }

@@ -21,12 +21,12 @@ type Metadata struct {
 
 type metadataEntry struct {
 	namespace, key string
-	v              *structpb.Value
+	value          *structpb.Value
 }
 
 type namespaceStruct struct {
 	namespace string
-	s         *structpb.Struct
+	contents  *structpb.Struct
 }
 
 // maxRetainedValues is the largest capacity that Reset keeps for reuse. It
@@ -59,7 +59,7 @@ func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
 	m.structCache = nil
 	for i := range m.values {
 		if e := &m.values[i]; e.key == key && e.namespace == namespace {
-			e.v = v
+			e.value = v
 			return
 		}
 	}
@@ -83,7 +83,7 @@ func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
 func (m *Metadata) Struct(namespace string) *structpb.Struct {
 	for i := range m.structCache {
 		if m.structCache[i].namespace == namespace {
-			return m.structCache[i].s
+			return m.structCache[i].contents
 		}
 	}
 	var s *structpb.Struct
@@ -95,7 +95,7 @@ func (m *Metadata) Struct(namespace string) *structpb.Struct {
 		if s == nil {
 			s = &structpb.Struct{Fields: map[string]*structpb.Value{}}
 		}
-		s.Fields[e.key] = e.v
+		s.Fields[e.key] = e.value
 	}
 	if s != nil {
 		m.structCache = append(m.structCache, namespaceStruct{namespace, s})
@@ -114,7 +114,7 @@ func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
 	}
 	for i := range m.values {
 		if e := &m.values[i]; e.key == path[0] && e.namespace == namespace {
-			return walk(e.v, path[1:])
+			return nestedValue(e.value, path[1:])
 		}
 	}
 	return nil
@@ -144,11 +144,11 @@ func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) b
 
 // Walk returns the value at path in the nested struct s, or nil if there is
 // none.
-func Walk(s *structpb.Struct, path []string) *structpb.Value {
-	return walk(structpb.NewStructValue(s), path)
+func ValueAtPath(s *structpb.Struct, path []string) *structpb.Value {
+	return nestedValue(structpb.NewStructValue(s), path)
 }
 
-func walk(v *structpb.Value, path []string) *structpb.Value {
+func nestedValue(v *structpb.Value, path []string) *structpb.Value {
 	for _, key := range path {
 		v = v.GetStructValue().GetFields()[key]
 	}

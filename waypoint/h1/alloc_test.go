@@ -25,15 +25,15 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 // An exchangeLoop proxies the same exchange repeatedly between a downstream and
 // an upstream connection.
 type exchangeLoop struct {
-	server        *ServerConn
-	client        *ClientConn
-	down          *pollableConn
-	up            *pollableConn
-	requestBytes  []byte
-	responseBytes []byte
-	requestHead   message.Head
-	responseHead  message.Head
-	body          [200]byte
+	server         *ServerConn
+	client         *ClientConn
+	downstreamConn *pollableConn
+	upstreamConn   *pollableConn
+	requestBytes   []byte
+	responseBytes  []byte
+	requestHead    message.Head
+	responseHead   message.Head
+	body           [200]byte
 }
 
 type pollableConn struct{ memConn }
@@ -41,11 +41,11 @@ type pollableConn struct{ memConn }
 func (p *pollableConn) Readable() bool { return len(p.in) > 0 }
 
 // Write discards b, because the recorded output would grow without limit.
-func (p *pollableConn) Write(b []byte) (int, error) { p.writes++; return len(b), nil }
+func (p *pollableConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
 
 func newExchangeLoop() *exchangeLoop {
-	l := &exchangeLoop{down: &pollableConn{}, up: &pollableConn{}}
-	l.server, l.client = newServerConn(l.down, Options{}), NewClientConn(l.up, Options{})
+	l := &exchangeLoop{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
+	l.server, l.client = newServerConn(l.downstreamConn, Options{}), NewClientConn(l.upstreamConn, Options{})
 	l.requestBytes = []byte(sampleRequest)
 	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
 	return l
@@ -57,14 +57,14 @@ func (l *exchangeLoop) runExchange(t testing.TB) {
 			t.Fatal(err)
 		}
 	}
-	l.down.in = l.requestBytes
+	l.downstreamConn.in = l.requestBytes
 	s, err := l.server.Next()
 	fail(err)
 	end, err := s.ReadHead(&l.requestHead)
 	fail(err)
 	u := l.client.Stream()
 	fail(u.WriteHead(&l.requestHead, end))
-	l.up.in = l.responseBytes
+	l.upstreamConn.in = l.responseBytes
 	_, err = u.ReadHead(&l.responseHead)
 	fail(err)
 	l.responseHead.Fields.Set(header.Server, "istio-envoy")
@@ -93,8 +93,8 @@ func TestExchangeAllocatesLessThanOnce(t *testing.T) {
 	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 {
 		t.Errorf("%v allocations for an exchange, want less than one", n)
 	}
-	if l.up.writes != l.down.writes || l.up.writes < 1000 {
-		t.Errorf("%d writes upstream, %d downstream", l.up.writes, l.down.writes)
+	if l.upstreamConn.writeCount != l.downstreamConn.writeCount || l.upstreamConn.writeCount < 1000 {
+		t.Errorf("%d writes upstream, %d downstream", l.upstreamConn.writeCount, l.downstreamConn.writeCount)
 	}
 }
 

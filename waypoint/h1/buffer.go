@@ -20,9 +20,9 @@ const maxPooledBufferSize = 16 << 10
 // A buffer holds bytes between the connection and the parser or writer.
 // data[pos:] is the unread part.
 type buffer struct {
-	data  []byte
-	pos   int
-	lines []headerLine // of the header block being parsed
+	data        []byte
+	readPos     int
+	headerLines []headerLine // of the header block being parsed
 }
 
 // bufferPool is shared by all connections, so that an idle connection does not
@@ -35,17 +35,17 @@ func putBuffer(b *buffer) {
 	if b == nil || cap(b.data) > maxPooledBufferSize {
 		return
 	}
-	b.data, b.pos, b.lines = b.data[:0], 0, b.lines[:0]
+	b.data, b.readPos, b.headerLines = b.data[:0], 0, b.headerLines[:0]
 	bufferPool.Put(b)
 }
 
 // unread returns the bytes that have been received but not yet consumed.
-func (b *buffer) unread() []byte { return b.data[b.pos:] }
+func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 
 // growthNeeded returns how many additional bytes fill will allocate. It returns
 // 0 if there is space before or after the unread bytes.
 func (b *buffer) growthNeeded() int64 {
-	if len(b.data) < cap(b.data) || b.pos > 0 {
+	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}
 	return int64(cap(b.data))
@@ -55,8 +55,8 @@ func (b *buffer) growthNeeded() int64 {
 func (b *buffer) ensureSpace() {
 	switch {
 	case len(b.data) < cap(b.data):
-	case b.pos > 0:
-		b.data, b.pos = b.data[:copy(b.data, b.data[b.pos:])], 0
+	case b.readPos > 0:
+		b.data, b.readPos = b.data[:copy(b.data, b.data[b.readPos:])], 0
 	default:
 		b.data = append(make([]byte, 0, 2*cap(b.data)), b.data...)
 	}

@@ -8,26 +8,26 @@ import "github.com/gowaypoint/gowaypoint/waypoint/header"
 //	┌─ size line ──────────┐     ┌─ data ─┐
 //	1*HEXDIG [";" …] CR LF ────► n bytes CR LF ──► size line … size 0 ──► trailer section
 type chunkDecoder struct {
-	isResponse bool // allows padding; see afterDigits
-	state      chunkState
-	remaining  int64 // unconsumed data bytes of this chunk
-	digits     int
-	lineLen    int   // length of the current size line
-	overhead   int64 // see maxChunkOverhead
+	isResponse           bool // allows padding; see afterDigits
+	state                chunkState
+	remaining            int64 // unconsumed data bytes of this chunk
+	sizeDigitCount       int
+	lineLen              int   // length of the current size line
+	framingOverheadBytes int64 // see maxChunkOverhead
 }
 
 type chunkState uint8
 
 const (
-	atSize      chunkState = iota // before the first digit
-	inSize                        // after a digit
-	inPadding                     // after whitespace following the digits
-	inExtension                   // in an extension, which is dropped
-	atSizeLF                      // after the CR of the size line
-	inData                        // remaining > 0
-	atDataCR                      // after the data
-	atDataLF                      //
-	inTrailers                    // after the last chunk; the caller continues
+	chunkAtSize      chunkState = iota // before the first digit
+	chunkInSize                        // after a digit
+	chunkInPadding                     // after whitespace following the digits
+	chunkInExtension                   // in an extension, which is dropped
+	chunkAtSizeLF                      // after the CR of the size line
+	chunkInData                        // remaining > 0
+	chunkAtDataCR                      // after the data
+	chunkAtDataLF                      //
+	chunkInTrailers                    // after the last chunk; the caller continues
 )
 
 // next consumes the framing bytes at the start of b, and returns up to maxData
@@ -35,11 +35,11 @@ const (
 // empty, either the trailer section has been reached (inTrailers) or more input
 // is needed.
 func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error) {
-	for ; d.state != inData; b = b[1:] {
-		if len(b) == 0 || d.state == inTrailers {
+	for ; d.state != chunkInData; b = b[1:] {
+		if len(b) == 0 || d.state == chunkInTrailers {
 			return nil, b, nil
 		}
-		if err := d.step(b[0]); err != nil {
+		if err := d.decodeFramingByte(b[0]); err != nil {
 			return nil, b, err
 		}
 	}
@@ -51,62 +51,62 @@ func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error
 // consume records that n bytes of chunk data have been read.
 func (d *chunkDecoder) consume(n int) {
 	if d.remaining -= int64(n); d.remaining == 0 {
-		d.state = atDataCR
+		d.state = chunkAtDataCR
 	}
 }
 
-func (d *chunkDecoder) step(c byte) error {
-	if d.state <= inExtension {
-		if d.lineLen++; d.lineLen > maxChunkLine {
+func (d *chunkDecoder) decodeFramingByte(c byte) error {
+	if d.state <= chunkInExtension {
+		if d.lineLen++; d.lineLen > maxChunkLineBytes {
 			return badRequest("a chunk-size line is too long")
 		}
 	}
 	switch d.state {
-	case atSize, inSize:
+	case chunkAtSize, chunkInSize:
 		if v := header.Unhex(c); v < 16 {
-			if d.digits++; d.digits > 15 { // a 16th digit could overflow int64
+			if d.sizeDigitCount++; d.sizeDigitCount > 15 { // a 16th digit could overflow int64
 				return badRequest("a chunk size is too long")
 			}
 			d.remaining = d.remaining<<4 | int64(v)
-			d.state = inSize
+			d.state = chunkInSize
 			return nil
 		}
-		if d.state == atSize {
+		if d.state == chunkAtSize {
 			return badRequest("a chunk size is not hexadecimal")
 		}
-		return d.afterDigits(c)
-	case inPadding:
-		return d.afterDigits(c)
-	case inExtension:
+		return d.parseAfterSizeDigits(c)
+	case chunkInPadding:
+		return d.parseAfterSizeDigits(c)
+	case chunkInExtension:
 		if c == '\r' {
-			d.state = atSizeLF
+			d.state = chunkAtSizeLF
 		} else if c < ' ' && c != '\t' || c == 0x7f {
 			return badRequest("control character in a chunk extension")
 		}
-	case atSizeLF:
-		return d.endLine(c)
-	case atDataCR:
+	case chunkAtSizeLF:
+		return d.finishSizeLine(c)
+	case chunkAtDataCR:
 		if c != '\r' {
 			return badRequest("chunk data is not followed by CRLF")
 		}
-		d.state = atDataLF
-	case atDataLF:
+		d.state = chunkAtDataLF
+	case chunkAtDataLF:
 		if c != '\n' {
 			return badRequest("chunk data is not followed by CRLF")
 		}
-		d.state, d.remaining, d.digits, d.lineLen = atSize, 0, 0, 0
+		d.state, d.remaining, d.sizeDigitCount, d.lineLen = chunkAtSize, 0, 0, 0
 	}
 	return nil
 }
 
-func (d *chunkDecoder) afterDigits(c byte) error {
+func (d *chunkDecoder) parseAfterSizeDigits(c byte) error {
 	switch {
 	case c == '\r':
-		d.state = atSizeLF
+		d.state = chunkAtSizeLF
 	case c == ';':
-		d.state = inExtension
+		d.state = chunkInExtension
 	case isSpace(c) && d.isResponse:
-		d.state = inPadding // old servers pad the size to a fixed width
+		d.state = chunkInPadding // old servers pad the size to a fixed width
 	case isSpace(c):
 		// RFC 9112, 7.1.1 allows "bad whitespace" before a semicolon, but
 		// parsers disagree about it and no client sends it.
@@ -117,19 +117,19 @@ func (d *chunkDecoder) afterDigits(c byte) error {
 	return nil
 }
 
-func (d *chunkDecoder) endLine(c byte) error {
+func (d *chunkDecoder) finishSizeLine(c byte) error {
 	if c != '\n' {
 		return badRequest("chunk-size line has a CR without an LF")
 	}
 	if d.remaining == 0 {
-		d.state = inTrailers
+		d.state = chunkInTrailers
 		return nil
 	}
-	d.state = inData
-	if d.overhead += int64(d.lineLen) - 16 - 2*d.remaining; d.overhead < 0 {
-		d.overhead = 0
+	d.state = chunkInData
+	if d.framingOverheadBytes += int64(d.lineLen) - 16 - 2*d.remaining; d.framingOverheadBytes < 0 {
+		d.framingOverheadBytes = 0
 	}
-	if d.overhead > maxChunkOverhead {
+	if d.framingOverheadBytes > maxChunkOverhead {
 		return badRequest("too much chunk framing overhead for the amount of data")
 	}
 	return nil

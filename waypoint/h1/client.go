@@ -13,14 +13,14 @@ import (
 // A [ClientConn] is reused only if its connection is a Poller. Otherwise
 // unsolicited bytes could be mistaken for the response to the next request,
 // which would leak one client's data to another.
-type Poller interface {
+type ReadPoller interface {
 	Readable() bool
 }
 
 // A Waiter is a connection that can wait until Read would not block, so that
 // the caller needs no buffer while it waits. Await returns nil if data is
 // available, or else the error that Read would return.
-type Waiter interface {
+type ReadWaiter interface {
 	Await() error
 }
 
@@ -29,9 +29,9 @@ type Waiter interface {
 // one goroutine.
 type ClientConn struct {
 	stream
-	request      requestInfo
-	interimCount int  // 1xx responses in this exchange
-	used         bool // at least one exchange was started
+	request              requestInfo
+	interimResponseCount int  // 1xx responses in this exchange
+	used                 bool // at least one exchange was started
 }
 
 // NewClientConn returns a ClientConn that takes ownership of c.
@@ -44,8 +44,8 @@ func NewClientConn(c message.Conn, o Options) *ClientConn {
 // Stream starts an exchange and returns its stream, which is the same object
 // each time. Call [ClientConn.Reusable] first.
 func (s *ClientConn) Stream() message.Stream {
-	s.begin()
-	s.request, s.interimCount, s.used = requestInfo{}, 0, true
+	s.beginExchange()
+	s.request, s.interimResponseCount, s.used = requestInfo{}, 0, true
 	return s
 }
 
@@ -54,10 +54,10 @@ func (s *ClientConn) Stream() message.Stream {
 // a close, and no data has arrived since. Call it again after the connection
 // has been idle, because the backend may have closed it.
 func (s *ClientConn) Reusable() bool {
-	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.Complete()) {
+	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.ExchangeComplete()) {
 		return false
 	}
-	p, ok := s.conn.(Poller)
+	p, ok := s.conn.(ReadPoller)
 	if !ok {
 		return !s.used
 	}
@@ -71,7 +71,7 @@ func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
 // Complete reports whether the last exchange completed normally in both
 // directions. If so, the connection can be closed gracefully and need not be
 // reset.
-func (s *ClientConn) Complete() bool {
+func (s *ClientConn) ExchangeComplete() bool {
 	return s.resetErr.Load() == nil && s.isComplete() && s.out.err == nil
 }
 
@@ -90,7 +90,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	w := &s.out
 	switch {
 	case w.err != nil:
-		return s.explainError(w.err)
+		return s.preferResetError(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	}
@@ -101,7 +101,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	case method == "CONNECT":
 		target = h.Authority
 	}
-	n, err := declaredLength(&h.Fields)
+	n, err := declaredContentLength(&h.Fields)
 	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
 		return w.rejectHeaders(errInvalidHeaders)
 	}
@@ -122,24 +122,24 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	case (end || switchesProtocol) && n > 0:
 		return w.rejectHeaders(errBodyTooShort)
 	case switchesProtocol:
-		w.kind, end, n = noBody, true, -1
+		w.bodyKind, end, n = noBody, true, -1
 		if s.request.upgrade != "" {
 			hw.addField("connection", "upgrade")
 			hw.addField("upgrade", s.request.upgrade)
 		}
 	case end:
-		w.kind = noBody
+		w.bodyKind = noBody
 		if n < 0 && !isBodilessMethod(method) {
 			n = 0
 		}
 	case n >= 0:
-		w.kind = fixedLength
+		w.bodyKind = fixedLengthBody
 	default:
-		w.kind = chunked
+		w.bodyKind = chunked
 	}
-	w.remaining = n
+	w.remainingBodyBytes = n
 	w.done.Store(end)
-	return s.explainError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
+	return s.preferResetError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
 // isBodilessMethod reports whether a request with this method and no body may
@@ -175,15 +175,15 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		fr, err = parseResponse(b, s.in.buf, h, s.in.opts, s.request)
 	}
 	if err == nil && h.IsInformational() {
-		if s.interimCount++; s.interimCount > maxInterimResponses {
+		if s.interimResponseCount++; s.interimResponseCount > maxInterimResponses {
 			err = badRequest("too many informational responses")
 		}
 	}
 	if err != nil {
 		switch {
-		case s.interimCount == 0 && looksLikeTLS(s.in.unread()):
+		case s.interimResponseCount == 0 && looksLikeTLS(s.in.unread()):
 			err = asBadGateway(badRequest(TLSRecordReason))
-		case err == io.EOF && s.interimCount > 0:
+		case err == io.EOF && s.interimResponseCount > 0:
 			err = truncatedError(err)
 		case err == io.EOF:
 			err = connLostError(err)
@@ -191,7 +191,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 			err = asBadGateway(err)
 		}
 		s.in.err = err
-		return false, s.explainError(err)
+		return false, s.preferResetError(err)
 	}
 	s.in.skip(len(b))
 	s.version = fr.version
@@ -199,8 +199,8 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		return false, nil
 	}
 	end = s.in.beginBody(&fr)
-	if fr.kind == rawBytes {
-		s.out.kind = rawBytes
+	if fr.kind == upgradedRawBytes {
+		s.out.bodyKind = upgradedRawBytes
 		s.out.done.Store(false)
 	}
 	s.keepAlive = fr.keepAlive

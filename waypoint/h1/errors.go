@@ -11,7 +11,7 @@ import (
 
 // Envoy's response code details, from its HTTP/1 codec and connection manager.
 const (
-	detailCodec             = "http1.codec_error"
+	detailCodecError        = "http1.codec_error"
 	detailInvalidCharacters = "http1.invalid_characters"
 	detailConnectionHeader  = "http1.connection_header_rejected"
 	detailInvalidURL        = "http1.invalid_url"
@@ -34,7 +34,7 @@ func newMalformedError(status int, details, reason string) *message.MalformedErr
 // badRequest returns the 400 error for a message that violates the HTTP
 // grammar.
 func badRequest(reason string) *message.MalformedError {
-	return newMalformedError(http.StatusBadRequest, detailCodec, reason)
+	return newMalformedError(http.StatusBadRequest, detailCodecError, reason)
 }
 
 // asBadGateway changes the status of a malformed-message error to 502, because

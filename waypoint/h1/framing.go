@@ -14,12 +14,12 @@ import (
 type bodyKind uint8
 
 const (
-	noBody      bodyKind = iota
-	fixedLength          // Content-Length
+	noBody          bodyKind = iota
+	fixedLengthBody          // Content-Length
 	chunked
-	untilEOF      // the rest of the connection
-	rawBytes      // the rest of the connection, not HTTP
-	discardedBody // write side only: HEAD, 204 and 304
+	bodyUntilEOF     // the rest of the connection
+	upgradedRawBytes // the rest of the connection, not HTTP
+	discardedBody    // write side only: HEAD, 204 and 304
 )
 
 // framing describes how a message is delimited, as determined from its headers.
@@ -36,10 +36,10 @@ type framing struct {
 // while the header lines are converted to [header.Fields].
 type headerSummary struct {
 	connectionOptions
-	hostCount, lengthCount, codingCount, upgradeCount int
-	host, length, coding, upgrade                     string
-	connectionValue                                   string // all Connection values, joined
-	acceptsTrailers                                   bool
+	hostCount, contentLengthCount, transferEncodingCount, upgradeCount int
+	host, contentLength, transferEncoding, upgrade                     string
+	connectionValue                                                    string // all Connection values, joined
+	acceptsTrailers                                                    bool
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
@@ -49,27 +49,27 @@ func (c *headerSummary) parseHeaders(
 	b []byte, buf *buffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
 	original := ""
-	if l.Case.Preserve { // save the original case of the names
+	if l.HeaderCase.Preserve { // save the original case of the names
 		original = string(b)
 	}
-	buf.lines, err = parseHeaderLines(b, bytes.IndexByte(b, '\n')+1, buf.lines[:0], size, l)
+	buf.headerLines, err = parseHeaderLines(b, bytes.IndexByte(b, '\n')+1, buf.headerLines[:0], size, l)
 	if err != nil {
 		return "", err
 	}
-	if l.Case.Preserve {
-		h.NameCasing = header.NewNameCasing(l.Case.ProperCaseAdded)
-		for _, f := range buf.lines {
+	if l.HeaderCase.Preserve {
+		h.NameCasing = header.NewNameCasing(l.HeaderCase.ProperCaseAddedHeaders)
+		for _, f := range buf.headerLines {
 			h.NameCasing.Add(string(b[f.nameStart:f.nameEnd]), original[f.nameStart:f.nameEnd])
 		}
 	}
 	text = arenaString(b)
-	return text, c.collect(text, buf.lines, &h.Fields)
+	return text, c.collectHeaders(text, buf.headerLines, &h.Fields)
 }
 
 // collect adds the header lines of text to f, except for connection-specific
 // headers. It rejects repeated headers that implementations could interpret
 // differently.
-func (c *headerSummary) collect(text string, lines []headerLine, f *header.Fields) error {
+func (c *headerSummary) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
 	for _, l := range lines {
 		name, value := text[l.nameStart:l.nameEnd], text[l.valueStart:l.valueEnd]
 		switch id := header.Lookup(name); id {
@@ -77,12 +77,12 @@ func (c *headerSummary) collect(text string, lines []headerLine, f *header.Field
 			c.hostCount++
 			c.host = value
 		case header.ContentLength:
-			c.lengthCount++
-			c.length = value
+			c.contentLengthCount++
+			c.contentLength = value
 			f.AppendID(id, value)
 		case header.TransferEncoding:
-			c.codingCount++
-			c.coding = value
+			c.transferEncodingCount++
+			c.transferEncoding = value
 		case header.Connection:
 			if c.connectionValue != "" {
 				c.connectionValue += ","
@@ -128,25 +128,25 @@ func (c *headerSummary) collect(text string, lines []headerLine, f *header.Field
 // to both requests and responses.
 func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
-	case c.codingCount > 0 && c.lengthCount > 0:
+	case c.transferEncodingCount > 0 && c.contentLengthCount > 0:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
 			"both Transfer-Encoding and Content-Length are set")
-	case c.codingCount > 0 && v == message.HTTP10:
+	case c.transferEncodingCount > 0 && v == message.HTTP10:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in HTTP/1.0")
-	case c.codingCount > 1 || c.codingCount == 1 && !strings.EqualFold(c.coding, "chunked"):
+	case c.transferEncodingCount > 1 || c.transferEncodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
 		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
-	case c.codingCount == 1:
+	case c.transferEncodingCount == 1:
 		return chunked, 0, nil
-	case c.lengthCount > 1:
+	case c.contentLengthCount > 1:
 		// Even if they are equal, as in Envoy.
 		return 0, 0, badRequest("multiple Content-Length headers")
-	case c.lengthCount == 1:
-		n, ok := header.ParseContentLength(c.length)
+	case c.contentLengthCount == 1:
+		n, ok := header.ParseContentLength(c.contentLength)
 		if !ok {
 			return 0, 0, badRequest("Content-Length is not a single decimal number")
 		}
-		return fixedLength, n, nil
+		return fixedLengthBody, n, nil
 	}
 	return noBody, 0, nil
 }

@@ -38,7 +38,7 @@ func addFixtureSeeds(f *testing.F, match string) {
 // and returns a description of them.
 func describeRequests(in []byte, step int, o Options) string {
 	var out strings.Builder
-	sc := newServerConn(&memConn{in: in, maxRead: step}, o)
+	sc := newServerConn(&memConn{in: in, maxReadBytes: step}, o)
 	defer sc.Close()
 	for {
 		if step > 0 {
@@ -56,7 +56,7 @@ func describeRequests(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(newCheckedReader(s))
+		body, err := io.ReadAll(newBufferedCheckReader(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
@@ -104,7 +104,7 @@ func FuzzRequests(f *testing.F) {
 			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.out)
 		}
 		h.Scheme = "" // the scheme is not forwarded
-		if n, err := declaredLength(&h.Fields); err == nil && n >= 0 {
+		if n, err := declaredContentLength(&h.Fields); err == nil && n >= 0 {
 			h.Fields.Set(header.ContentLength, fmt.Sprint(n)) // forwarded without leading zeros
 		} else if end && !isBodilessMethod(h.Method) {
 			h.Fields.Set(header.ContentLength, "0") // added by the writer
@@ -164,7 +164,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(newCheckedReader(s))
+			body, err := io.ReadAll(newBufferedCheckReader(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -201,7 +201,7 @@ func FuzzResponses(f *testing.F) {
 	addFixtureSeeds(f, "response")
 	f.Fuzz(func(t *testing.T, in []byte) {
 		parse := func(step int) (message.Head, string, error) {
-			s := NewClientConn(&memConn{in: in, maxRead: step}, Options{}).Stream()
+			s := NewClientConn(&memConn{in: in, maxReadBytes: step}, Options{}).Stream()
 			if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -217,7 +217,7 @@ func FuzzResponses(f *testing.F) {
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(newCheckedReader(s))
+				body, err := io.ReadAll(newBufferedCheckReader(s))
 				return h, string(body), err
 			}
 		}
@@ -271,7 +271,7 @@ func FuzzChunks(f *testing.F) {
 					if err != nil {
 						return out, d.state, true
 					}
-					if d.state == inTrailers {
+					if d.state == chunkInTrailers {
 						return out, d.state, false
 					}
 					if d.remaining < 0 {

@@ -134,7 +134,7 @@ func TestChunkedCodingLimits(t *testing.T) {
 		_, s, _ := startExchange(t, &memConn{
 			in: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + c.body + "0\r\n\r\n"),
 		}, Options{})
-		n, err := io.Copy(io.Discard, newCheckedReader(s))
+		n, err := io.Copy(io.Discard, newBufferedCheckReader(s))
 		if message.AsMalformed(err) != nil {
 			n, err = -1, nil
 		}

@@ -215,7 +215,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(newCheckedReader(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(newBufferedCheckReader(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
 		respondOK(s, h, true)
@@ -230,14 +230,14 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 	wire := &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
 	sc, s, h := startExchange(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, newCheckedReader(s)); err != nil {
+	if _, err := io.Copy(io.Discard, newBufferedCheckReader(s)); err != nil {
 		t.Fatal(err)
 	}
-	if sc.current.in.buf != nil {
+	if sc.currentStream.in.buf != nil {
 		t.Error("a read buffer while the answer is awaited")
 	}
 	respondOK(s, h, true)
-	if !sc.Finish() || sc.current.in.buf != nil || sc.current.out.buf != nil {
+	if !sc.Finish() || sc.currentStream.in.buf != nil || sc.currentStream.out.buf != nil {
 		t.Error("a buffer while idle")
 	}
 }
@@ -377,7 +377,7 @@ func TestIdleConnectionReusable(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(newCheckedReader(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(newBufferedCheckReader(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}
@@ -442,15 +442,15 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 // TestPartialHeadersHoldNoBuffer verifies that a client that stalls in the
 // middle of its headers holds only the bytes that it has sent.
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
-	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 20}
+	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})
-	if c.HeadersReady() || !c.ReadMore() || c.HeadersReady() {
+	if c.HeadersReady() || !c.ReadMoreHeaders() || c.HeadersReady() {
 		t.Fatal("half a head is taken for a whole one")
 	}
-	if !c.HasPartialHeaders() || c.current.in.buf != nil {
-		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.current.in.buf)
+	if !c.HasPartialHeaders() || c.currentStream.in.buf != nil {
+		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.in.buf)
 	}
-	if !c.ReadMore() || !c.HeadersReady() {
+	if !c.ReadMoreHeaders() || !c.HeadersReady() {
 		t.Fatal("the head is whole, and not ready")
 	}
 	s, err := c.Next()

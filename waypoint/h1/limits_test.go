@@ -92,12 +92,12 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		{name: "an extension of 1000 bytes", body: "1;" + strings.Repeat("e", 1000) + "\r\nx\r\n0\r\n\r\n"},
 		{
 			name: "an extension of 2000 bytes", body: "1;" + strings.Repeat("e", 2000) + "\r\nx\r\n0\r\n\r\n",
-			status: 400, details: detailCodec,
+			status: 400, details: detailCodecError,
 		},
 		{name: "many chunks of one byte", body: strings.Repeat("1\r\nx\r\n", 5000) + "0\r\n\r\n"},
 		{name: "many chunks of one byte with extensions",
 			body:   strings.Repeat("1;"+strings.Repeat("e", 500)+"\r\nx\r\n", 5000) + "0\r\n\r\n",
-			status: 400, details: detailCodec},
+			status: 400, details: detailCodecError},
 		{
 			name: "101 trailers", body: "0\r\n" + strings.Repeat("x: y\r\n", 101) + "\r\n", status: 431,
 			details: "http1.too_many_headers",
@@ -112,9 +112,9 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		},
 	} {
 		for _, step := range []int{0, 1000} {
-			wire := &memConn{in: []byte(post + c.body), maxRead: step}
+			wire := &memConn{in: []byte(post + c.body), maxReadBytes: step}
 			_, s, _ := startExchange(t, wire, Options{})
-			_, err := io.Copy(io.Discard, newCheckedReader(s))
+			_, err := io.Copy(io.Discard, newBufferedCheckReader(s))
 			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}
@@ -141,7 +141,7 @@ func TestLargeHeadersUseBudget(t *testing.T) {
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
 	r := &fakeBudget{available: size}
 	sc := newServerConn(&memConn{
-		in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 1000,
+		in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
 	}, Options{Budget: r})
 	for i := range 3 {
 		s, err := sc.Next()
@@ -165,7 +165,7 @@ func TestLargeHeadersUseBudget(t *testing.T) {
 			t.Fatal("the connection was closed")
 		}
 	}
-	if sc.current.in.buf != nil || r.available != size {
+	if sc.currentStream.in.buf != nil || r.available != size {
 		t.Errorf("%d bytes are held for nothing", size-r.available)
 	}
 }

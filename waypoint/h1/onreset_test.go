@@ -63,7 +63,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 
 	second := &memConn{in: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
 	sc.Reset(second, Options{})
-	if sc.current.in.buf != nil {
+	if sc.currentStream.in.buf != nil {
 		t.Error("bytes of the connection before are still there")
 	}
 	if s, err = sc.Next(); err != nil {

@@ -39,7 +39,7 @@ type Options struct {
 
 	// Case configures the letter case of written header names, and whether
 	// received messages record their original case (header_key_format).
-	Case header.CaseFormat
+	HeaderCase header.CaseFormat
 
 	// Budget is charged when a read buffer grows beyond 8 KiB. A request that
 	// exceeds the budget is rejected with 503. If Budget is nil, there is no
@@ -63,11 +63,11 @@ const (
 	// lineOverhead is the allowance for the colon, whitespace and CRLF of each
 	// header line. Envoy's size limit does not count these bytes, but the
 	// buffer needs a limit.
-	lineOverhead = 40
+	headerLineOverheadBytes = 40
 
 	// maxChunkLine limits the length of a chunk-size line, including its
 	// extensions. Extensions are unused in practice, and are dropped.
-	maxChunkLine = 1 << 10
+	maxChunkLineBytes = 1 << 10
 
 	// maxChunkOverhead limits the total size of a body's chunk-size lines,
 	// beyond an allowance of 16 bytes plus twice the data for each chunk.
@@ -84,11 +84,11 @@ const (
 	// keep the connection open. It is roughly the amount that a client has in
 	// flight when the response reaches it. Beyond that, a new connection is
 	// cheaper.
-	drainLimit = 64 << 10
+	maxBodyDrainBytes = 64 << 10
 
 	// drainTime limits how long discarding a request body may take. It is
 	// Envoy's default delayed_close_timeout.
-	drainTime = time.Second
+	bodyDrainTimeout = time.Second
 )
 
 // setDefaults fills in unset limits. defaultHeaderBytes is the default for
@@ -104,4 +104,6 @@ func (o *Options) setDefaults(defaultHeaderBytes int) {
 
 // maxWireBytes returns the largest allowed size of a header block on the wire,
 // including separators and line endings.
-func (o *Options) maxWireBytes() int { return o.MaxHeaderBytes + (o.MaxHeaderCount+1)*lineOverhead }
+func (o *Options) maxHeaderWireBytes() int {
+	return o.MaxHeaderBytes + (o.MaxHeaderCount+1)*headerLineOverheadBytes
+}

@@ -15,7 +15,7 @@ const maxPartialHeaderBytes = 1 << 10
 // little memory. The caller then waits for more data in any way it likes, and
 // calls [ServerConn.ReadMore].
 func (c *ServerConn) HeadersReady() bool {
-	in := &c.current.in
+	in := &c.currentStream.in
 	if in.buf == nil {
 		return false
 	}
@@ -23,7 +23,7 @@ func (c *ServerConn) HeadersReady() bool {
 	if end, bareLF := findSectionEnd(u, &in.headerScanPos); end > 0 || bareLF {
 		return true
 	}
-	if len(u) > maxPartialHeaderBytes || c.current.hasInvalidRequestLine(u) {
+	if len(u) > maxPartialHeaderBytes || c.currentStream.hasInvalidRequestLine(u) {
 		in.headerScanPos = 0 // make ReadHead check the first line again
 		return true
 	}
@@ -41,11 +41,11 @@ func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 // ReadMore reads the bytes that have arrived since HeadersReady returned false,
 // and blocks if there are none. It returns false if the connection has ended or
 // failed; Next or ReadHead then returns the error.
-func (c *ServerConn) ReadMore() bool {
+func (c *ServerConn) ReadMoreHeaders() bool {
 	c.restorePartialHeaders()
-	err := c.current.in.buffer().fill(c.current.in.conn) // partial headers always fit the buffer
+	err := c.currentStream.in.buffer().fill(c.currentStream.in.conn) // partial headers always fit the buffer
 	if err != nil {
-		c.current.in.releaseBufferIfEmpty()
+		c.currentStream.in.releaseBufferIfEmpty()
 	}
 	return err == nil
 }
@@ -54,7 +54,7 @@ func (c *ServerConn) ReadMore() bool {
 // buffer.
 func (c *ServerConn) restorePartialHeaders() {
 	if c.partialHeaders != nil {
-		b := c.current.in.buffer()
+		b := c.currentStream.in.buffer()
 		b.data = append(b.data, c.partialHeaders...)
 		c.partialHeaders = nil
 	}

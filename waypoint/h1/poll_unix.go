@@ -7,7 +7,7 @@ import "syscall"
 // Poll reports whether a read from the socket c would return immediately. It is
 // the basis of [Poller] for a plain TCP connection. It is not sufficient for
 // TLS, because the TLS layer may have buffered data.
-func Poll(c syscall.Conn) bool {
+func IsSocketReadable(c syscall.Conn) bool {
 	rc, err := c.SyscallConn()
 	if err != nil {
 		return true // closed

@@ -12,19 +12,19 @@ import (
 // A reader is the receiving half of a stream. It reads headers, a body and
 // trailers. Only the reading goroutine may use it, except for the atomic
 // fields.
-type reader struct {
+type messageReader struct {
 	conn          message.Conn
-	waiter        Waiter // conn, if it implements Waiter
+	waiter        ReadWaiter // conn, if it implements Waiter
 	opts          *Options
 	buf           *buffer // nil while nothing is buffered
 	reservedBytes int64   // held from opts.Budget for this exchange
 
-	kind           bodyKind
-	remaining      int64 // bytes left in a fixed-length body
-	decoder        chunkDecoder
-	trailerScanPos int   // see findSectionEnd
-	headerScanPos  int   // scan position in the next header block
-	err            error // sticky error for Read, including io.EOF
+	bodyKind           bodyKind
+	remainingBodyBytes int64 // bytes left in a fixed-length body
+	decoder            chunkDecoder
+	trailerScanPos     int   // see findSectionEnd
+	headerScanPos      int   // scan position in the next header block
+	err                error // sticky error for Read, including io.EOF
 
 	bodyStarted lazyAtomicBool // a body byte has been returned
 	done        lazyAtomicBool // the message is complete
@@ -35,7 +35,7 @@ type reader struct {
 }
 
 // buffer returns the read buffer, and takes one from the pool if r has none.
-func (r *reader) buffer() *buffer {
+func (r *messageReader) buffer() *buffer {
 	if r.buf == nil {
 		r.buf = getBuffer()
 	}
@@ -43,7 +43,7 @@ func (r *reader) buffer() *buffer {
 }
 
 // unread returns the bytes that have been received but not yet consumed.
-func (r *reader) unread() []byte {
+func (r *messageReader) unread() []byte {
 	if r.buf == nil {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (r *reader) unread() []byte {
 // buffer only once data has arrived. A buffer that another exchange has just
 // released is still in the CPU cache, while one held during the wait would not
 // be.
-func (r *reader) awaitAndFill() error {
+func (r *messageReader) awaitAndFill() error {
 	if r.buf == nil && r.waiter != nil {
 		if err := r.waiter.Await(); err != nil {
 			return err
@@ -65,7 +65,7 @@ func (r *reader) awaitAndFill() error {
 
 // fill blocks until it has appended more bytes to the buffer. It charges any
 // growth of the buffer to the budget.
-func (r *reader) fill() error {
+func (r *messageReader) fill() error {
 	b := r.buffer()
 	if more := b.growthNeeded(); more > 0 && r.opts.Budget != nil {
 		if !r.opts.Budget.Hold(more) {
@@ -78,7 +78,7 @@ func (r *reader) fill() error {
 }
 
 // releaseBudget releases the memory that was reserved for large headers.
-func (r *reader) releaseBudget() {
+func (r *messageReader) releaseBudget() {
 	if r.reservedBytes > 0 {
 		r.opts.Budget.Release(r.reservedBytes)
 		r.reservedBytes = 0
@@ -87,8 +87,8 @@ func (r *reader) releaseBudget() {
 
 // releaseBufferIfEmpty returns the buffer to the pool if it has no unread
 // bytes.
-func (r *reader) releaseBufferIfEmpty() {
-	if r.buf != nil && r.buf.pos == len(r.buf.data) {
+func (r *messageReader) releaseBufferIfEmpty() {
+	if r.buf != nil && r.buf.readPos == len(r.buf.data) {
 		putBuffer(r.buf)
 		r.buf = nil
 	}
@@ -97,13 +97,13 @@ func (r *reader) releaseBufferIfEmpty() {
 // findSection returns the header or trailer section at the start of u. It
 // returns nil and no error if the section is incomplete. See findSectionEnd for
 // scanPos.
-func (r *reader) findSection(u []byte, scanPos *int) ([]byte, error) {
+func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
 	switch end, bareLF := findSectionEnd(u, scanPos); {
 	case bareLF:
 		return nil, badRequest("line ends with LF instead of CRLF")
 	case end > 0:
 		return u[:end], nil
-	case len(u) > r.opts.maxWireBytes():
+	case len(u) > r.opts.maxHeaderWireBytes():
 		return nil, message.HeadersTooLarge("http1", r.opts.MaxHeaderBytes)
 	}
 	return nil, nil
@@ -115,12 +115,12 @@ func (r *reader) findSection(u []byte, scanPos *int) ([]byte, error) {
 //
 // If the block is incomplete, check is called once its first line has arrived,
 // so that invalid input that may never end is rejected early.
-func (r *reader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
+func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 	checked, scanPos := false, r.headerScanPos
 	r.headerScanPos = 0
 	for {
 		u, before := r.unread(), scanPos
-		if whole, err := r.findSection(u, &scanPos); whole != nil || err != nil {
+		if whole, err := r.findHeaderSection(u, &scanPos); whole != nil || err != nil {
 			return whole, err
 		}
 		if !checked && bytes.IndexByte(u[before:], '\n') >= 0 {
@@ -142,40 +142,40 @@ func (r *reader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 }
 
 // skip consumes n bytes of the buffer.
-func (r *reader) skip(n int) {
-	r.buf.pos += n
+func (r *messageReader) skip(n int) {
+	r.buf.readPos += n
 	r.releaseBufferIfEmpty()
 }
 
 // beginBody prepares r to read a body with the framing fr. It reports whether
 // the body is empty.
-func (r *reader) beginBody(fr *framing) (end bool) {
-	r.kind, r.remaining, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
+func (r *messageReader) beginBody(fr *framing) (end bool) {
+	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
 	r.bodyStarted.Store(false)
 	r.done.Store(false)
 	r.failed.Store(false)
-	r.upgraded.Store(fr.kind == rawBytes)
-	if r.kind == noBody || r.kind == fixedLength && r.remaining == 0 {
+	r.upgraded.Store(fr.kind == upgradedRawBytes)
+	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
 		r.finish()
 		return true
 	}
 	return false
 }
 
-func (r *reader) fail(err error) error {
+func (r *messageReader) fail(err error) error {
 	r.err = err
 	r.failed.Store(true)
 	return err
 }
 
-func (r *reader) finish() {
+func (r *messageReader) finish() {
 	r.err = io.EOF
 	r.done.Store(true)
 }
 
 // read implements [message.Stream.Read].
-func (r *reader) read(p []byte) (n int, err error) {
+func (r *messageReader) read(p []byte) (n int, err error) {
 	switch {
 	case r.upgraded.Load():
 		if n, err = r.readAvailable(p); err == io.EOF {
@@ -189,12 +189,12 @@ func (r *reader) read(p []byte) (n int, err error) {
 	case len(p) == 0:
 		return 0, nil
 	}
-	switch r.kind {
-	case fixedLength:
-		if n, err = r.readAvailable(p[:min(int64(len(p)), r.remaining)]); err != nil {
+	switch r.bodyKind {
+	case fixedLengthBody:
+		if n, err = r.readAvailable(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
 			return 0, r.fail(truncatedError(err))
 		}
-	case untilEOF:
+	case bodyUntilEOF:
 		if n, err = r.readAvailable(p); err == io.EOF {
 			r.finish()
 			return 0, io.EOF
@@ -211,9 +211,9 @@ func (r *reader) read(p []byte) (n int, err error) {
 }
 
 // countBodyBytes records that n body bytes are being returned to the caller.
-func (r *reader) countBodyBytes(n int) {
-	if r.kind == fixedLength && !r.upgraded.Load() {
-		if r.remaining -= int64(n); r.remaining == 0 {
+func (r *messageReader) countBodyBytes(n int) {
+	if r.bodyKind == fixedLengthBody && !r.upgraded.Load() {
+		if r.remainingBodyBytes -= int64(n); r.remainingBodyBytes == 0 {
 			r.finish()
 		}
 	}
@@ -223,16 +223,16 @@ func (r *reader) countBodyBytes(n int) {
 // readBlock returns at most limit body bytes as the connection received them,
 // without copying. If it returns nil, the caller must use read, which also
 // reports any error.
-func (r *reader) readBlock(limit int64) message.Block {
+func (r *messageReader) readBlock(limit int64) message.Block {
 	blocks, ok := r.conn.(message.BlockReader)
 	if !ok || r.buf != nil || r.err != nil {
 		return nil
 	}
 	switch upgraded := r.upgraded.Load(); {
-	case upgraded, r.kind == untilEOF:
-	case r.kind == fixedLength:
-		limit = min(limit, r.remaining)
-	case r.kind == chunked && r.decoder.state == inData:
+	case upgraded, r.bodyKind == bodyUntilEOF:
+	case r.bodyKind == fixedLengthBody:
+		limit = min(limit, r.remainingBodyBytes)
+	case r.bodyKind == chunked && r.decoder.state == chunkInData:
 		limit = min(limit, r.decoder.remaining)
 	default:
 		return nil
@@ -241,7 +241,7 @@ func (r *reader) readBlock(limit int64) message.Block {
 	if b == nil || err != nil {
 		return nil
 	}
-	if r.kind == chunked && !r.upgraded.Load() {
+	if r.bodyKind == chunked && !r.upgraded.Load() {
 		r.decoder.consume(len(b.Bytes()))
 	}
 	r.countBodyBytes(len(b.Bytes()))
@@ -250,7 +250,7 @@ func (r *reader) readBlock(limit int64) message.Block {
 
 // readAvailable reads from the buffer if it has data, and otherwise from the
 // connection.
-func (r *reader) readAvailable(p []byte) (int, error) {
+func (r *messageReader) readAvailable(p []byte) (int, error) {
 	if r.buf != nil {
 		n := copy(p, r.buf.unread())
 		r.skip(n)
@@ -263,17 +263,17 @@ func (r *reader) readAvailable(p []byte) (int, error) {
 
 // readChunks fills p with the data of all buffered chunks. It blocks only if no
 // data is available.
-func (r *reader) readChunks(p []byte) (n int, err error) {
+func (r *messageReader) readChunks(p []byte) (n int, err error) {
 	for {
 		b := r.buffer()
 		for more := true; more; {
 			var data, rest []byte
 			data, rest, err = r.decoder.next(b.unread(), len(p)-n)
-			b.pos = len(b.data) - len(rest)
+			b.readPos = len(b.data) - len(rest)
 			n += copy(p[n:], data)
 			more = len(data) > 0
 		}
-		if r.decoder.state == inTrailers {
+		if r.decoder.state == chunkInTrailers {
 			err = r.readTrailers(n == 0)
 		}
 		if err != nil {
@@ -285,7 +285,7 @@ func (r *reader) readChunks(p []byte) (n int, err error) {
 			return n, nil // the next call reports any error or EOF
 		case r.err != nil:
 			return 0, r.err
-		case r.decoder.state == inData && r.decoder.remaining >= int64(len(p)):
+		case r.decoder.state == chunkInData && r.decoder.remaining >= int64(len(p)):
 			// Read a large chunk directly from the connection into p.
 			if n, err = readSome(r.conn, p); err != nil {
 				return 0, r.fail(truncatedError(err))
@@ -301,9 +301,9 @@ func (r *reader) readChunks(p []byte) (n int, err error) {
 
 // readTrailers consumes the trailer section, which ends the body. If the
 // section is incomplete, it blocks if wait is true and otherwise returns nil.
-func (r *reader) readTrailers(wait bool) error {
+func (r *messageReader) readTrailers(wait bool) error {
 	for {
-		u, err := r.findSection(r.unread(), &r.trailerScanPos)
+		u, err := r.findHeaderSection(r.unread(), &r.trailerScanPos)
 		if u != nil {
 			return r.consumeTrailers(u)
 		}
@@ -320,11 +320,11 @@ func (r *reader) readTrailers(wait bool) error {
 // request trailers that would change framing, routing or authorization after
 // the fact (RFC 9110, 6.5.1). All other trailers are dropped, as in Envoy
 // without enable_trailers, which istiod never sets.
-func (r *reader) consumeTrailers(u []byte) (err error) {
-	if r.buf.lines, err = parseHeaderLines(u, 0, r.buf.lines[:0], 0, r.opts); err != nil {
+func (r *messageReader) consumeTrailers(u []byte) (err error) {
+	if r.buf.headerLines, err = parseHeaderLines(u, 0, r.buf.headerLines[:0], 0, r.opts); err != nil {
 		return err
 	}
-	for _, l := range r.buf.lines {
+	for _, l := range r.buf.headerLines {
 		name := string(u[l.nameStart:l.nameEnd])
 		switch header.Lookup(name) {
 		case header.Host, header.ContentLength, header.TransferEncoding, header.Authorization:
@@ -333,28 +333,28 @@ func (r *reader) consumeTrailers(u []byte) (err error) {
 			}
 		}
 	}
-	r.buf.pos += len(u)
+	r.buf.readPos += len(u)
 	r.finish()
 	return nil
 }
 
 // buffered implements [message.Stream.Buffered].
-func (r *reader) buffered() (n int, complete bool) {
+func (r *messageReader) buffered() (n int, complete bool) {
 	u := r.unread()
 	switch {
 	case r.upgraded.Load():
 		return len(u), false
 	case r.err != nil:
 		return 0, r.err == io.EOF
-	case r.kind == fixedLength:
-		n = int(min(int64(len(u)), r.remaining))
-		return n, int64(n) == r.remaining
-	case r.kind == untilEOF:
+	case r.bodyKind == fixedLengthBody:
+		n = int(min(int64(len(u)), r.remainingBodyBytes))
+		return n, int64(n) == r.remainingBodyBytes
+	case r.bodyKind == bodyUntilEOF:
 		return len(u), false
 	}
 	for d := r.decoder; ; {
 		data, rest, _ := d.next(u, len(u)) // read reports any error
-		if d.state == inTrailers {
+		if d.state == chunkInTrailers {
 			end, _ := findSectionEnd(rest, new(int))
 			return n, end > 0
 		}

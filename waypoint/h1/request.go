@@ -43,13 +43,13 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	fr.keepAlive = version == message.HTTP11 && !c.connectionOptions.close
 	fr.expectsContinue = h.Fields.Has(header.Expect) && strings.EqualFold(h.Fields.Value(header.Expect), "100-continue")
 	if c.upgrade != "" && l.IgnoredUpgrades != nil {
-		c.removeUpgrades(l.IgnoredUpgrades.Match)
+		c.removeIgnoredUpgrades(l.IgnoredUpgrades.Match)
 	}
 	return fr, c.applyUpgrade(h, &fr)
 }
 
 // removeUpgrades removes the ignored protocols from the Upgrade header.
-func (c *headerSummary) removeUpgrades(ignored func(protocol string) bool) {
+func (c *headerSummary) removeIgnoredUpgrades(ignored func(protocol string) bool) {
 	var kept []string
 	for protocol := range strings.SplitSeq(c.upgrade, ",") {
 		if protocol = strings.Trim(protocol, " \t"); protocol != "" && !ignored(protocol) {
@@ -220,7 +220,7 @@ func ValidAuthority(a string) bool {
 		}
 	}
 	for i := 0; i < len(host); i++ {
-		if !hostChars[host[i]] {
+		if !validHostChars[host[i]] {
 			return false
 		}
 	}
@@ -266,7 +266,7 @@ func (c *headerSummary) applyUpgrade(h *message.Head, fr *framing) error {
 // unreserved and sub-delims characters of RFC 3986, with two exceptions. A
 // comma could be two Host headers that an earlier proxy has joined. A percent
 // sign could be decoded differently by different implementations.
-var hostChars = func() (t [256]bool) {
+var validHostChars = func() (t [256]bool) {
 	for c := range t {
 		t[c] = c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
 	}

@@ -42,7 +42,7 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q request
 		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close
 	}
 	h.Chunked = fr.kind == chunked
-	return fr, c.frameResponse(h, &fr, q)
+	return fr, c.adjustResponseFraming(h, &fr, q)
 }
 
 // parseStatusLine parses the first line of b: version SP status [SP reason]
@@ -78,7 +78,7 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 
 // frameResponse adjusts fr for the effects of the request and the status on the
 // response body (RFC 9112, 6.3, rules 1, 2 and 8).
-func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInfo) error {
+func (c *headerSummary) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {
 	case s == http.StatusSwitchingProtocols:
@@ -90,14 +90,14 @@ func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInf
 		}
 		h.Upgrade = c.upgrade
 		h.Fields.Del(header.ContentLength)
-		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
+		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
 	case q.isCONNECT && s >= 200 && s < 300:
 		if fr.kind == chunked {
 			return newMalformedError(http.StatusBadRequest, detailTransferEncoding,
 				"Transfer-Encoding is not allowed in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
-		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
+		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
 	case s < 200 || s == 204:
 		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
 		// harmless, but any other length would consume the next message.
@@ -114,7 +114,7 @@ func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInf
 	case q.isHEAD || s == 304:
 		fr.kind, fr.length = noBody, 0
 	case fr.kind == noBody:
-		fr.kind, fr.keepAlive = untilEOF, false
+		fr.kind, fr.keepAlive = bodyUntilEOF, false
 	}
 	if q.isCONNECT || q.upgrade != "" {
 		// After a rejected upgrade, it is unknown how the peer interprets bytes

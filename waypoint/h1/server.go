@@ -16,9 +16,9 @@ import (
 // at a time. Next, Finish and Close must be called from one goroutine.
 // CloseAfter may be called from any goroutine.
 type ServerConn struct {
-	current        ServerStream
-	partialHeaders []byte // set aside by HeadersReady
-	closeAfter     atomic.Bool
+	currentStream          ServerStream
+	partialHeaders         []byte // set aside by HeadersReady
+	closeAfterNextResponse atomic.Bool
 }
 
 // A ServerStream is one request and its response on a [ServerConn]. It is
@@ -40,27 +40,27 @@ type ServerStream struct {
 // nil, to detach c before it is pooled. The previous connection must have been
 // closed, and its streams must no longer be in use.
 func (c *ServerConn) Reset(conn message.Conn, o Options) {
-	c.current.serverConn, c.partialHeaders, c.current.in.headerScanPos = c, nil, 0
-	c.closeAfter.Store(false)
-	c.current.init(conn, &o, defaultMaxRequestHeaderBytes)
+	c.currentStream.serverConn, c.partialHeaders, c.currentStream.in.headerScanPos = c, nil, 0
+	c.closeAfterNextResponse.Store(false)
+	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
 // Options returns the options that were passed to Reset, without the prefix.
 // Between two requests, another ServerConn with these options can take over the
 // connection.
-func (c *ServerConn) Options() Options { return c.current.opts }
+func (c *ServerConn) Options() Options { return c.currentStream.opts }
 
 // CloseAfter drains the connection. The next response has "Connection: close",
 // and Finish then closes the connection. An idle connection stays open for one
 // more request, because closing it could race with a request in transit.
-func (c *ServerConn) CloseAfter() { c.closeAfter.Store(true) }
+func (c *ServerConn) CloseAfter() { c.closeAfterNextResponse.Store(true) }
 
 // Next waits for the first byte of the next request and returns its stream,
 // which is the same object each time. It returns io.EOF if the client closed
 // the connection first.
 func (c *ServerConn) Next() (message.Stream, error) {
-	s := &c.current
-	s.begin()
+	s := &c.currentStream
+	s.beginExchange()
 	s.clientAborted, s.closeAfterResponse, s.overloaded, s.wantsUpgrade, s.method, s.reqFraming = false, false, false,
 		false, "", framing{}
 	s.awaitingContinue.Store(false)
@@ -70,7 +70,7 @@ func (c *ServerConn) Next() (message.Stream, error) {
 			if err == io.EOF {
 				return nil, err
 			}
-			return nil, s.explainError(connLostError(err))
+			return nil, s.preferResetError(connLostError(err))
 		}
 	}
 	return s, nil
@@ -91,7 +91,7 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	s.method = h.Method
 	if err != nil {
 		s.in.err, s.clientAborted = err, message.AsMalformed(err) == nil
-		return false, s.explainError(err)
+		return false, s.preferResetError(err)
 	}
 	s.in.skip(len(b))
 	// Only well-formed headers show where the next request starts.
@@ -137,13 +137,13 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	w := &s.out
 	switch {
 	case w.err != nil:
-		return s.explainError(w.err)
+		return s.preferResetError(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	case h.IsInformational() && s.version == message.HTTP10:
 		return nil // HTTP/1.0 has no 1xx responses
 	}
-	n, err := declaredLength(&h.Fields)
+	n, err := declaredContentLength(&h.Fields)
 	if err != nil {
 		return w.rejectHeaders(err)
 	}
@@ -162,7 +162,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 
 	if h.IsInformational() {
 		s.awaitingContinue.Store(s.awaitingContinue.Load() && h.Status != 100)
-		return s.explainError(w.finishHeaders(&hw, -1, true))
+		return s.preferResetError(w.finishHeaders(&hw, -1, true))
 	}
 	w.headersWritten = true
 	if s.wantsUpgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
@@ -171,46 +171,46 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 			// An HTTP/2 response names no protocol.
 			hw.addField("upgrade", cmp.Or(h.Upgrade, s.upgradeProtocol))
 		}
-		w.kind = rawBytes
+		w.bodyKind = upgradedRawBytes
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
-			return s.explainError(err)
+			return s.preferResetError(err)
 		}
 		s.in.done.Store(false)
 		s.in.upgraded.Store(true)
 		if end {
 			err = w.close()
 		}
-		return s.explainError(err)
+		return s.preferResetError(err)
 	}
 	switch {
 	case h.Status == 204:
-		w.kind, n = discardedBody, -1
+		w.bodyKind, n = discardedBody, -1
 	case s.method == "HEAD", h.Status == 304:
-		w.kind = discardedBody
+		w.bodyKind = discardedBody
 	case end && n > 0:
 		return w.rejectHeaders(errBodyTooShort)
 	case end:
-		w.kind, n = fixedLength, 0
+		w.bodyKind, n = fixedLengthBody, 0
 	case n >= 0:
-		w.kind = fixedLength
+		w.bodyKind = fixedLengthBody
 	case s.version == message.HTTP10:
-		w.kind, s.keepAlive = untilEOF, false
+		w.bodyKind, s.keepAlive = bodyUntilEOF, false
 	default:
-		w.kind = chunked
+		w.bodyKind = chunked
 	}
-	w.remaining = n
+	w.remainingBodyBytes = n
 	if s.mustClose() {
 		s.keepAlive = false
 		hw.addField("connection", "close")
 	}
 	w.done.Store(end)
-	return s.explainError(w.finishHeaders(&hw, n, end))
+	return s.preferResetError(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.keepAlive, s.closeAfterResponse, s.in.failed.Load(), s.serverConn.closeAfter.Load():
+	case !s.keepAlive, s.closeAfterResponse, s.in.failed.Load(), s.serverConn.closeAfterNextResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes
@@ -226,7 +226,7 @@ func (s *ServerStream) mustClose() bool {
 		// the body (RFC 9110, 10.1.1).
 		return true
 	}
-	return s.reqFraming.kind == fixedLength && s.reqFraming.length > drainLimit // see discardBody
+	return s.reqFraming.kind == fixedLengthBody && s.reqFraming.length > maxBodyDrainBytes // see discardBody
 }
 
 // CloseAfter adds "Connection: close" to the response, and makes Finish close
@@ -255,7 +255,7 @@ func (s *ServerStream) TurnAway() { s.closeAfterResponse, s.overloaded = true, t
 // If it returns false, it has closed the connection: gracefully if the response
 // is complete, and otherwise with a reset that the client can detect.
 func (c *ServerConn) Finish() bool {
-	s := &c.current
+	s := &c.currentStream
 	s.OnReset(nil)
 	switch {
 	case s.resetErr.Load() != nil:
@@ -264,7 +264,7 @@ func (c *ServerConn) Finish() bool {
 	case !s.out.done.Load() || s.out.err != nil:
 		s.Reset(message.InternalError)
 	case s.overloaded:
-	case s.out.kind == rawBytes:
+	case s.out.bodyKind == upgradedRawBytes:
 	case s.in.done.Load():
 		if s.keepAlive {
 			return s.prepareForReuse()
@@ -272,7 +272,7 @@ func (c *ServerConn) Finish() bool {
 	case s.keepAlive && !s.in.failed.Load() && s.discardBody():
 		return s.prepareForReuse()
 	default:
-		s.linger()
+		s.lingerBeforeClose()
 	}
 	c.Close()
 	return false
@@ -291,7 +291,7 @@ func (s *ServerStream) prepareForReuse() bool {
 // connection can be reused. It returns false if the body is too large or too
 // slow.
 func (s *ServerStream) discardBody() bool {
-	return (s.in.kind != fixedLength || s.in.remaining <= drainLimit) && s.drain(drainLimit)
+	return (s.in.bodyKind != fixedLengthBody || s.in.remainingBodyBytes <= maxBodyDrainBytes) && s.discardInput(maxBodyDrainBytes)
 }
 
 // linger half-closes the connection and discards incoming data until the client
@@ -299,19 +299,19 @@ func (s *ServerStream) discardBody() bool {
 // client that sends its whole request before reading would lose the response
 // (RFC 9112, 9.6). There is only a time limit, because discarding bytes is
 // cheaper than forwarding them.
-func (s *ServerStream) linger() {
+func (s *ServerStream) lingerBeforeClose() {
 	if s.conn.CloseWrite() == nil {
-		s.in.kind, s.in.err = untilEOF, nil
-		s.drain(math.MaxInt)
+		s.in.bodyKind, s.in.err = bodyUntilEOF, nil
+		s.discardInput(math.MaxInt)
 	}
 }
 
 // drain discards up to limit bytes within drainTime, and reports whether it
 // reached the end of the input.
-func (s *ServerStream) drain(limit int) bool {
+func (s *ServerStream) discardInput(limit int) bool {
 	if _, complete := s.in.buffered(); !complete {
 		conn := s.conn // s may be reused before the timer fires
-		timer := time.AfterFunc(drainTime, func() { conn.Reset(message.NoError) })
+		timer := time.AfterFunc(bodyDrainTimeout, func() { conn.Reset(message.NoError) })
 		defer timer.Stop()
 	}
 	for total := 0; total <= limit; {
@@ -333,9 +333,9 @@ func (s *ServerStream) drain(limit int) bool {
 // Close closes the connection and releases its buffers. Data that was already
 // written is still delivered.
 func (c *ServerConn) Close() {
-	c.current.conn.OnReset(nil)
-	c.current.release()
-	_ = c.current.conn.Close() // no data is left to lose
+	c.currentStream.conn.OnReset(nil)
+	c.currentStream.releaseBuffers()
+	_ = c.currentStream.conn.Close() // no data is left to lose
 }
 
 var _ message.Stream = (*ServerStream)(nil)

@@ -14,8 +14,8 @@ import (
 type stream struct {
 	conn      message.Conn
 	opts      Options
-	in        reader
-	out       writer
+	in        messageReader
+	out       messageWriter
 	version   message.Version
 	keepAlive bool // the headers allow another exchange
 
@@ -24,8 +24,8 @@ type stream struct {
 	onReset  func(*message.ResetError)
 	// callbackDone is closed when the running onReset callback returns. It is
 	// nil until the callback is called.
-	callbackDone  chan struct{}
-	peerResetFunc func(*message.ResetError)
+	resetCallbackDone chan struct{}
+	peerResetFunc     func(*message.ResetError)
 }
 
 func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
@@ -34,10 +34,10 @@ func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 	s.opts.Prefix = nil
 	s.conn, s.version = c, message.HTTP11
 	s.in.conn, s.in.opts = c, &s.opts
-	s.in.waiter, _ = c.(Waiter)
+	s.in.waiter, _ = c.(ReadWaiter)
 	s.out.conn, s.out.opts = c, &s.opts
 	s.resetErr.Store(nil)
-	s.onReset, s.callbackDone = nil, nil
+	s.onReset, s.resetCallbackDone = nil, nil
 	if c == nil {
 		return
 	}
@@ -52,9 +52,9 @@ func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 }
 
 // begin prepares s for the next exchange.
-func (s *stream) begin() {
-	s.in.beginBody(&framing{kind: untilEOF})
-	s.out.begin()
+func (s *stream) beginExchange() {
+	s.in.beginBody(&framing{kind: bodyUntilEOF})
+	s.out.beginMessage()
 	s.version, s.keepAlive = message.HTTP11, false
 }
 
@@ -62,7 +62,7 @@ func (s *stream) begin() {
 func (s *stream) isComplete() bool { return s.in.done.Load() && s.out.done.Load() }
 
 // release returns all buffers to the pool and discards their contents.
-func (s *stream) release() {
+func (s *stream) releaseBuffers() {
 	s.in.releaseBudget()
 	putBuffer(s.in.buf)
 	s.in.buf = nil
@@ -83,7 +83,7 @@ func (s *stream) handlePeerReset(e *message.ResetError) {
 		return
 	}
 	done := make(chan struct{})
-	s.callbackDone = done
+	s.resetCallbackDone = done
 	s.mu.Unlock()
 	defer close(done)
 	f(e)
@@ -94,7 +94,7 @@ func (s *stream) handlePeerReset(e *message.ResetError) {
 func (s *stream) OnReset(f func(*message.ResetError)) {
 	s.mu.Lock()
 	s.onReset = f
-	done := s.callbackDone
+	done := s.resetCallbackDone
 	s.mu.Unlock()
 	if f == nil && done != nil {
 		<-done
@@ -129,7 +129,7 @@ func (s *stream) localResetErr() error {
 
 // explainError returns the reset that caused the transport error err, if there
 // was one, and otherwise err.
-func (s *stream) explainError(err error) error {
+func (s *stream) preferResetError(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (s *stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := s.in.read(p)
-	return n, s.explainError(err)
+	return n, s.preferResetError(err)
 }
 
 // ReadBlock implements [message.BlockReader]. It never returns an error, and
@@ -175,7 +175,7 @@ func (s *stream) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if err := s.out.write(p, nil); err != nil {
-		return 0, s.explainError(err)
+		return 0, s.preferResetError(err)
 	}
 	return len(p), nil
 }
@@ -186,11 +186,11 @@ func (s *stream) WriteBlock(b message.Block) error {
 		b.Free()
 		return err
 	}
-	return s.explainError(s.out.write(b.Bytes(), b))
+	return s.preferResetError(s.out.write(b.Bytes(), b))
 }
 
 // Flush sends the headers if they are still buffered.
-func (s *stream) Flush() error { return s.explainError(s.out.flush()) }
+func (s *stream) Flush() error { return s.preferResetError(s.out.flush()) }
 
 // CloseWrite ends the body. Ending it short of content-length is an error and
 // resets the connection. As in Envoy, trailers are dropped.
@@ -198,7 +198,7 @@ func (s *stream) CloseWrite(*header.Fields) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	return s.explainError(s.out.close())
+	return s.preferResetError(s.out.close())
 }
 
 // Version returns the version of the last message that was read, either

@@ -15,22 +15,22 @@ const maxCoalescedWrite = 4 << 10
 
 // A writer is the sending half of a stream. Only the writing goroutine may use
 // it.
-type writer struct {
+type messageWriter struct {
 	conn message.Conn
 	opts *Options
 	buf  *buffer // buffered headers, or nil
 
-	kind           bodyKind
-	remaining      int64 // bytes left in a fixed-length body
-	headersWritten bool  // the final headers have been written
-	err            error
+	bodyKind           bodyKind
+	remainingBodyBytes int64 // bytes left in a fixed-length body
+	headersWritten     bool  // the final headers have been written
+	err                error
 
 	done lazyAtomicBool // the message is complete
 }
 
 // begin prepares w for the next message.
-func (w *writer) begin() {
-	w.kind, w.remaining, w.headersWritten, w.err = noBody, 0, false, nil
+func (w *messageWriter) beginMessage() {
+	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
 	w.done.Store(false)
 }
 
@@ -90,7 +90,7 @@ var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
 
 // declaredLength returns the content-length in f, or -1 if there is none. It
 // returns an error if the header is invalid or repeated.
-func declaredLength(f *header.Fields) (int64, error) {
+func declaredContentLength(f *header.Fields) (int64, error) {
 	switch f.Count(header.ContentLength) {
 	case 0:
 		return -1, nil
@@ -104,11 +104,11 @@ func declaredLength(f *header.Fields) (int64, error) {
 
 // beginHeaders starts a header block in the buffer. casing is the message's
 // recorded header name case, or nil if it has none.
-func (w *writer) beginHeaders(casing *header.NameCasing) headerBuilder {
+func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
 	if w.buf == nil {
 		w.buf = getBuffer()
 	}
-	if casing == nil && w.opts.Case.ProperCase {
+	if casing == nil && w.opts.HeaderCase.ProperCase {
 		casing = header.ProperCase
 	}
 	return headerBuilder{b: w.buf.data[:0], casing: casing}
@@ -118,18 +118,18 @@ func (w *writer) beginHeaders(casing *header.NameCasing) headerBuilder {
 // header block. declared is the body's length, or -1 if it is unknown. If now
 // is true the headers are sent immediately, and otherwise they stay buffered
 // until the body is written.
-func (w *writer) finishHeaders(h *headerBuilder, declared int64, now bool) error {
-	if w.kind == chunked {
+func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flushNow bool) error {
+	if w.bodyKind == chunked {
 		h.addField("transfer-encoding", "chunked")
-	} else if declared >= 0 {
-		h.addContentLength(declared)
+	} else if declaredLen >= 0 {
+		h.addContentLength(declaredLen)
 	}
 	h.endLine()
 	w.buf.data = h.b
 	if !h.isValid() {
 		return w.rejectHeaders(errInvalidHeaders)
 	}
-	if now {
+	if flushNow {
 		return w.flush()
 	}
 	return nil
@@ -137,10 +137,10 @@ func (w *writer) finishHeaders(h *headerBuilder, declared int64, now bool) error
 
 // write sends the body bytes p. If b is not nil, p holds the bytes of b, and
 // write takes ownership of b.
-func (w *writer) write(p []byte, b message.Block) error {
+func (w *messageWriter) write(p []byte, b message.Block) error {
 	drop, err := w.checkWrite(len(p))
 	if !drop && err == nil {
-		if w.kind == chunked || w.buf != nil {
+		if w.bodyKind == chunked || w.buf != nil {
 			w.appendChunkPrefix(len(p))
 		}
 		if len(p) > maxCoalescedWrite {
@@ -150,7 +150,7 @@ func (w *writer) write(p []byte, b message.Block) error {
 			err = w.send(p)
 		} else {
 			w.buf.data = append(w.buf.data, p...)
-			if w.kind == chunked {
+			if w.bodyKind == chunked {
 				w.buf.data = append(w.buf.data, "\r\n"...)
 			}
 			err = w.flush()
@@ -165,9 +165,9 @@ func (w *writer) write(p []byte, b message.Block) error {
 // writeUncopied sends a body chunk that is too large to be worth copying. It
 // first sends the buffer's contents, and follows p with CRLF if the body is
 // chunked.
-func (w *writer) writeUncopied(p []byte, b message.Block) (err error) {
+func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
 	var after []byte
-	if w.kind == chunked {
+	if w.bodyKind == chunked {
 		after = crlf
 	}
 	if framed, ok := w.conn.(message.FramedWriter); ok && w.buf != nil {
@@ -197,7 +197,7 @@ func (w *writer) writeUncopied(p []byte, b message.Block) (err error) {
 // checkWrite verifies that n body bytes may be written now, and counts them
 // against content-length. drop is true if n is 0 or the message must not have a
 // body.
-func (w *writer) checkWrite(n int) (drop bool, err error) {
+func (w *messageWriter) checkWrite(n int) (drop bool, err error) {
 	switch {
 	case w.err != nil:
 		return false, w.err
@@ -205,32 +205,32 @@ func (w *writer) checkWrite(n int) (drop bool, err error) {
 		return false, errNoHeaders
 	case w.done.Load():
 		return false, errWriteAfterEnd
-	case w.kind == discardedBody:
+	case w.bodyKind == discardedBody:
 		return true, nil
-	case w.kind == fixedLength && int64(n) > w.remaining:
+	case w.bodyKind == fixedLengthBody && int64(n) > w.remainingBodyBytes:
 		return false, w.abort(errBodyTooLong)
 	case n == 0:
 		return true, nil // an empty chunk would end the body
 	}
-	if w.kind == fixedLength {
-		w.remaining -= int64(n)
+	if w.bodyKind == fixedLengthBody {
+		w.remainingBodyBytes -= int64(n)
 	}
 	return false, nil
 }
 
 // appendChunkPrefix makes sure that w has a buffer. If the body is chunked, it
 // appends the chunk-size line for n bytes.
-func (w *writer) appendChunkPrefix(n int) {
+func (w *messageWriter) appendChunkPrefix(n int) {
 	if w.buf == nil {
 		w.buf = getBuffer()
 	}
-	if w.kind == chunked {
+	if w.bodyKind == chunked {
 		w.buf.data = append(strconv.AppendUint(w.buf.data, uint64(n), 16), "\r\n"...)
 	}
 }
 
 // flush implements [message.Stream.Flush].
-func (w *writer) flush() error {
+func (w *messageWriter) flush() error {
 	if w.buf == nil {
 		return w.err
 	}
@@ -241,14 +241,14 @@ func (w *writer) flush() error {
 	return err
 }
 
-func (w *writer) send(p []byte) error {
+func (w *messageWriter) send(p []byte) error {
 	_, err := w.conn.Write(p)
 	return w.recordWriteErr(err)
 }
 
 // recordWriteErr stores a non-nil connection error, which makes all later
 // writes fail. It returns the stored error.
-func (w *writer) recordWriteErr(err error) error {
+func (w *messageWriter) recordWriteErr(err error) error {
 	if err != nil {
 		w.err = connLostError(err)
 	}
@@ -256,20 +256,20 @@ func (w *writer) recordWriteErr(err error) error {
 }
 
 // close ends the body and flushes it.
-func (w *writer) close() error {
+func (w *messageWriter) close() error {
 	switch {
 	case w.err != nil:
 		return w.err
 	case !w.headersWritten:
 		return errNoHeaders
-	case w.kind == rawBytes: // the headers were already flushed
+	case w.bodyKind == upgradedRawBytes: // the headers were already flushed
 		w.done.Store(true)
 		return w.conn.CloseWrite()
 	case w.done.Load():
 		return nil
-	case w.kind == fixedLength && w.remaining > 0:
+	case w.bodyKind == fixedLengthBody && w.remainingBodyBytes > 0:
 		return w.abort(errBodyTooShort)
-	case w.kind == chunked:
+	case w.bodyKind == chunked:
 		if w.buf == nil {
 			w.buf = getBuffer()
 		}
@@ -281,22 +281,22 @@ func (w *writer) close() error {
 
 // rejectHeaders discards headers that have not been sent, so that others can be
 // written instead. It returns err.
-func (w *writer) rejectHeaders(err error) error {
+func (w *messageWriter) rejectHeaders(err error) error {
 	w.releaseBuffer()
-	w.begin()
+	w.beginMessage()
 	return err
 }
 
 // abort resets the connection for a message that cannot be completed, so that
 // the peer does not mistake it for a complete one. It returns err.
-func (w *writer) abort(err error) error {
+func (w *messageWriter) abort(err error) error {
 	w.releaseBuffer()
 	w.err = err
 	w.conn.Reset(message.InternalError)
 	return err
 }
 
-func (w *writer) releaseBuffer() {
+func (w *messageWriter) releaseBuffer() {
 	putBuffer(w.buf)
 	w.buf = nil
 }

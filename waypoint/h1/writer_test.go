@@ -107,8 +107,8 @@ func TestResponseWireFormat(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := string(wire.out); got != c.want || wire.writes != c.writes {
-				t.Errorf("%d writes:\n%q, want %d:\n%q", wire.writes, got, c.writes, c.want)
+			if got := string(wire.out); got != c.want || wire.writeCount != c.writes {
+				t.Errorf("%d writes:\n%q, want %d:\n%q", wire.writeCount, got, c.writes, c.want)
 			}
 			if keep := sc.Finish(); keep != c.keep || keep == wire.closed {
 				t.Errorf("kept %v, want %v; closed %v", keep, c.keep, wire.closed)
@@ -270,8 +270,8 @@ func TestLargeWritesAreNotCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1001\r\n" + big + "\r\n0\r\n\r\n"
-	if string(wire.out) != want || wire.writes != 4 {
-		t.Errorf("%d writes, %d bytes", wire.writes, len(wire.out))
+	if string(wire.out) != want || wire.writeCount != 4 {
+		t.Errorf("%d writes, %d bytes", wire.writeCount, len(wire.out))
 	}
 }
 

@@ -127,7 +127,7 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		written := c.Stats().BytesWritten
 		time.Sleep(50 * time.Millisecond) // let the kernel's buffers fill too
-		return c.out.full.Load() && c.Stats().BytesWritten == written
+		return c.out.bufferFull.Load() && c.Stats().BytesWritten == written
 	})
 	before := c.Stats().BytesRead
 	_ = fr.WritePing(false, [8]byte{1})
@@ -216,8 +216,8 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 		case *http2.DataFrame:
 			if got += len(f.Data()); got == defaultWindow { // the connection window is used up
 				c.out.mu.Lock()
-				if c.out.window != 0 {
-					t.Errorf("window %d", c.out.window)
+				if c.out.connSendWindow != 0 {
+					t.Errorf("window %d", c.out.connSendWindow)
 				}
 				c.out.mu.Unlock()
 				for id := uint32(2*streams + 1); id < 2*streams+9; id += 2 {
@@ -428,7 +428,7 @@ func TestStreamSlotIsReusableImmediately(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if n := server.Stats().Refused; n != 0 {
+	if n := server.Stats().StreamsRefused; n != 0 {
 		t.Errorf("%d streams refused", n)
 	}
 }

@@ -23,7 +23,7 @@ var (
 	// cause.
 	ErrClosed = errors.New("h2: the connection is closed")
 	// ErrStreamIDs means that all 2^30 stream IDs have been used.
-	ErrStreamIDs = errors.New("h2: connection has run out of stream IDs")
+	ErrStreamIDsExhausted = errors.New("h2: connection has run out of stream IDs")
 )
 
 // ErrNotHTTP2 means that the peer's first frame was not SETTINGS. The peer
@@ -52,14 +52,14 @@ func (e *ConnError) Error() string {
 	if e.Remote {
 		action = "closed by the peer"
 	}
-	return fmt.Sprintf("h2: connection %s (%s): %s", action, codeName(e.Code), e.Reason)
+	return fmt.Sprintf("h2: connection %s (%s): %s", action, errorCodeName(e.Code), e.Reason)
 }
 
 func newConnError(code message.ResetCode, reason string) *ConnError {
 	return &ConnError{Code: code, Reason: reason}
 }
 
-var codeNames = [...]string{
+var errorCodeNames = [...]string{
 	message.NoError:            "NO_ERROR",
 	message.ProtocolError:      "PROTOCOL_ERROR",
 	message.InternalError:      "INTERNAL_ERROR",
@@ -77,9 +77,9 @@ var codeNames = [...]string{
 }
 
 // codeName returns the name of an error code, as defined in RFC 9113, 7.
-func codeName(c message.ResetCode) string {
-	if int(c) < len(codeNames) {
-		return codeNames[c]
+func errorCodeName(c message.ResetCode) string {
+	if int(c) < len(errorCodeNames) {
+		return errorCodeNames[c]
 	}
 	return fmt.Sprintf("code %d", uint32(c))
 }

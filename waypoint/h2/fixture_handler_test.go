@@ -9,7 +9,7 @@ import (
 
 // This file contains the server handlers used by the fixtures.
 
-func (f *fixture) handle(s *Stream) {
+func (f *frameFixture) handleStream(s *Stream) {
 	s.recv.mu.Lock()
 	h := s.recv.head
 	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||

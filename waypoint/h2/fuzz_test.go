@@ -108,17 +108,17 @@ func FuzzServer(f *testing.F) {
 				c.mu.Lock()
 				n := c.runningHandlers
 				c.mu.Unlock()
-				if n == 0 && budget.Grown() == 0 && budget.Queued() == 0 && budget.Held() == 0 {
+				if n == 0 && budget.Grown() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
 					break
 				}
 				if time.Now().After(end) {
 					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.Grown(),
-						budget.Queued(), budget.Held())
+						budget.QueuedBytes(), budget.HeldBytes())
 				}
 			}
 		}
 		for _, other := range stats[1:] {
-			if stats[0].Opened != other.Opened && stats[0].Refused == 0 && other.Refused == 0 {
+			if stats[0].StreamsOpened != other.StreamsOpened && stats[0].StreamsRefused == 0 && other.StreamsRefused == 0 {
 				t.Errorf("in pieces %+v, at once or in bulk %+v", stats[0], other)
 			}
 		}
@@ -174,8 +174,8 @@ func FuzzClient(f *testing.F) {
 		if n := c.ActiveStreams(); n != 0 {
 			t.Errorf("%d streams are left", n)
 		}
-		if budget.Grown() != 0 || budget.Queued() != 0 {
-			t.Errorf("left in the budget: %d, %d", budget.Grown(), budget.Queued())
+		if budget.Grown() != 0 || budget.QueuedBytes() != 0 {
+			t.Errorf("left in the budget: %d, %d", budget.Grown(), budget.QueuedBytes())
 		}
 	})
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-var certificate = sync.OnceValue(func() tls.Certificate {
+var testCertificate = sync.OnceValue(func() tls.Certificate {
 	return testpki.SelfSigned(x509.Certificate{DNSNames: []string{"waypoint"}}).TLS()
 })
 
 func serverTLS() *tls.Config {
-	return &tls.Config{Certificates: []tls.Certificate{certificate()}, NextProtos: []string{"h2"},
+	return &tls.Config{Certificates: []tls.Certificate{testCertificate()}, NextProtos: []string{"h2"},
 		MinVersion:       tls.VersionTLS13,
 		CurvePreferences: []tls.CurveID{tls.X25519}, DynamicRecordSizingDisabled: true, SessionTicketsDisabled: true}
 }

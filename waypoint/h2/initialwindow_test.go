@@ -30,7 +30,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 		_ = s.CloseWrite(nil)
 	})
 	early := openStream(t, client, getRequest("/"), true)
-	testutil.WaitFor(t, "the window is full", func() bool { return b.Queued() == 1<<16 })
+	testutil.WaitFor(t, "the window is full", func() bool { return b.QueuedBytes() == 1<<16 })
 
 	b.ScaleWindows(5000)
 	const late = 20
@@ -38,9 +38,9 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	for range late {
 		streams = append(streams, openStream(t, client, getRequest("/"), true))
 	}
-	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 1<<16+late*minInitialWindow })
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.QueuedBytes() == 1<<16+late*minInitialWindow })
 	time.Sleep(10 * time.Millisecond)
-	if q := b.Queued(); q != 1<<16+late*minInitialWindow {
+	if q := b.QueuedBytes(); q != 1<<16+late*minInitialWindow {
 		t.Errorf("%d bytes wait", q)
 	}
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
@@ -53,7 +53,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 
 	b.ScaleWindows(1)
 	last := openStream(t, client, getRequest("/"), true)
-	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.Queued() == (late/2+1)<<16 })
+	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.QueuedBytes() == (late/2+1)<<16 })
 	readHead(t, last)
 	if n, got := readChecksum(t, last); n != 1<<20 || got != want {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
@@ -123,7 +123,7 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 	moving.Wait()
 	close(done)
 	changing.Wait()
-	testutil.WaitFor(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.Queued() == 0 })
+	testutil.WaitFor(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.QueuedBytes() == 0 })
 }
 
 type readerFunc func([]byte) (int, error)
@@ -156,7 +156,7 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 	for _, s := range tunnels {
 		go func() { _, _ = s.Write(make([]byte, 64<<10)) }()
 	}
-	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 64*8<<10 })
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.QueuedBytes() == 64*8<<10 })
 	for _, s := range tunnels {
 		s.Reset(message.Cancel)
 	}
@@ -171,13 +171,13 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 // setting has time to run.
 func TestSettingsAckPrecedesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sc := newScene(t, splitQuoted("client controls=10000000"))
-		defer sc.finish()
+		sc := newScriptRunner(t, splitQuoted("client controls=10000000"))
+		defer sc.closeAndCheckLeaks()
 		sc.runPeerLine(splitQuoted("SETTINGS 4=0"))
 		sc.runCallLine(splitQuoted("1 send POST"))
 		sc.runCallLine(splitQuoted("1 write 100"))
 		for window := 1; window <= 20; window++ {
-			sc.outcome()
+			sc.takeOutputLines()
 			sc.runPeerLine(append([]string{"SETTINGS"}, slices.Repeat([]string{fmt.Sprint("4=", window)}, 2000)...))
 			synctest.Wait()
 			if len(sc.output) != 2 || sc.output[0].text != "< ACK" {

@@ -165,10 +165,10 @@ func TestResponseRacingResetReleasesBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	testutil.WaitFor(t, "the answer has come", func() bool {
-		return client.ActiveStreams() == 0 && budget.Queued() == 4
+		return client.ActiveStreams() == 0 && budget.QueuedBytes() == 4
 	})
 	s.resetLater(message.Cancel)
-	if n := budget.Queued(); n != 0 {
+	if n := budget.QueuedBytes(); n != 0 {
 		t.Errorf("%d bytes stay in the budget", n)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // stream.
 func TestRandomOperationsLeakNothing(t *testing.T) {
 	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
-	lenient := Limits{ResetBurst: 1 << 30, ControlBurst: 1 << 30}
+	lenient := Limits{ResetBurst: 1 << 30, ControlFrameBurst: 1 << 30}
 	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, Limits: lenient},
 		Options{Budget: cb, Limits: lenient}, func(s *Stream) {
 			var h message.Head
@@ -69,8 +69,8 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 	testutil.WaitFor(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
 	for side, b := range map[string]*Budget{"server": sb, "client": cb} {
 		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.Grown() == 0 })
-		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.Queued() == 0 })
-		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.Held() == 0 })
+		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.QueuedBytes() == 0 })
+		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.HeldBytes() == 0 })
 	}
 }
 

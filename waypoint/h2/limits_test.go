@@ -5,9 +5,9 @@ import "testing"
 // TestSentDataAllowsMoreControlFrames verifies that a peer that has been sent a
 // lot of data may exceed the normal control frame burst, up to maxEarnedTokens.
 func TestSentDataAllowsMoreControlFrames(t *testing.T) {
-	c := &Conn{controlBucket: newTokenBucket(10, 0)}
-	c.out.dataFrames.Add(1000)
-	for i := range 1000*controlFramesPerData + 10 {
+	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
+	c.out.dataFramesSent.Add(1000)
+	for i := range 1000*controlFramesPerDataFrame + 10 {
 		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatalf("frame %d: %v", i, err)
 		}
@@ -15,7 +15,7 @@ func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 	if c.chargeControlFrames(1, "WINDOW_UPDATE") == nil {
 		t.Error("there is no limit")
 	}
-	c.out.dataFrames.Add(1 << 40)
+	c.out.dataFramesSent.Add(1 << 40)
 	for range maxEarnedTokens {
 		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)

@@ -70,7 +70,7 @@ type Options struct {
 	// MaxStreams is the total number of streams after which a server shuts the
 	// connection down gracefully. Streams that the client opens before it sees
 	// the GOAWAY are still served. Zero means no limit.
-	MaxStreams uint32
+	MaxLifetimeStreams uint32
 
 	// PrefaceTimeout is how long to wait for the peer's first SETTINGS frame.
 	// The default is 10 s, the same as for TCP and TLS setup in ztunnel.
@@ -160,18 +160,18 @@ type Limits struct {
 	// The defaults are 1,000 and 100. Envoy queues at most 1,000 control frames
 	// and allows ten WINDOW_UPDATEs for each of its DATA frames, which are half
 	// as long.
-	ControlBurst      int
-	ControlsPerSecond int
+	ControlFrameBurst      int
+	ControlFramesPerSecond int
 
 	// MaxQueuedControls is the maximum number of control frames that may wait
 	// in the output while the peer is not reading. The default is 1,000, as in
 	// Envoy.
-	MaxQueuedControls int
+	MaxQueuedControlFrames int
 
 	// MaxInformational is the maximum number of 1xx responses to one request.
 	// Each one stays in memory until it is read, and more than a few are never
 	// useful. The default is 16.
-	MaxInformational int
+	MaxInformationalResponses int
 }
 
 func (l Limits) withDefaults() Limits {
@@ -179,10 +179,10 @@ func (l Limits) withDefaults() Limits {
 	l.MaxContinuations = cmp.Or(l.MaxContinuations, 16)
 	l.ResetBurst = cmp.Or(l.ResetBurst, 500)
 	l.ResetsPerSecond = cmp.Or(l.ResetsPerSecond, 50)
-	l.ControlBurst = cmp.Or(l.ControlBurst, 1000)
-	l.ControlsPerSecond = cmp.Or(l.ControlsPerSecond, 100)
-	l.MaxQueuedControls = cmp.Or(l.MaxQueuedControls, 1000)
-	l.MaxInformational = cmp.Or(l.MaxInformational, 16)
+	l.ControlFrameBurst = cmp.Or(l.ControlFrameBurst, 1000)
+	l.ControlFramesPerSecond = cmp.Or(l.ControlFramesPerSecond, 100)
+	l.MaxQueuedControlFrames = cmp.Or(l.MaxQueuedControlFrames, 1000)
+	l.MaxInformationalResponses = cmp.Or(l.MaxInformationalResponses, 16)
 	return l
 }
 
@@ -226,14 +226,14 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // for each frame that carries data. A golang.org/x/net client that reads the
 // largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE for
 // the stream and one for the connection per read.
-const controlFramesPerData = 20
+const controlFramesPerDataFrame = 20
 
 // minEarningFrameSize is the minimum size, in bytes, at which a DATA frame
 // truncated by the peer's window earns the peer more control frames. Without
 // it, a peer could cause unlimited work by consuming a large response byte by
 // byte, because each WINDOW_UPDATE of 1 would trigger a frame that allows more
 // updates (CVE-2019-9511).
-const minEarningFrameSize = 1 << 10
+const minTokenEarningFrameSize = 1 << 10
 
 // maxEarnedTokens caps the control frames that a peer can earn from the DATA
 // sent to it. It is enough for a stream and a connection WINDOW_UPDATE for
@@ -243,11 +243,11 @@ const maxEarnedTokens = 1 << 20
 // chargeControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) chargeControlFrames(n int, frameName string) error {
-	if sent := c.out.dataFrames.Swap(0); sent > 0 {
-		c.controlBucket.earnedTokens = int(min(int64(c.controlBucket.earnedTokens)+sent*controlFramesPerData,
+	if sent := c.out.dataFramesSent.Swap(0); sent > 0 {
+		c.controlFrameLimiter.earnedTokens = int(min(int64(c.controlFrameLimiter.earnedTokens)+sent*controlFramesPerDataFrame,
 			maxEarnedTokens))
 	}
-	if !c.controlBucket.take(n) {
+	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")
 	}
 	return nil
@@ -257,9 +257,9 @@ func (c *Conn) chargeControlFrames(n int, frameName string) error {
 // connection error if the reset rate limit is exceeded.
 func (c *Conn) chargeReset() error {
 	if done := c.completedStreams.Swap(0); done > 0 {
-		c.resetBucket.refill(int(min(done, 1<<20)))
+		c.resetLimiter.refill(int(min(done, 1<<20)))
 	}
-	if !c.resetBucket.take(1) {
+	if !c.resetLimiter.take(1) {
 		return newConnError(message.EnhanceYourCalm, "too many streams were reset")
 	}
 	return nil

@@ -16,9 +16,9 @@ func TestOptionDefaults(t *testing.T) {
 		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
 		Logger: slog.Default(),
 		Limits: Limits{
-			MaxHeaderFields: 100, MaxContinuations: 16, ResetBurst: 500, ResetsPerSecond: 50, ControlBurst: 1000,
-			ControlsPerSecond: 100,
-			MaxQueuedControls: 1000, MaxInformational: 16,
+			MaxHeaderFields: 100, MaxContinuations: 16, ResetBurst: 500, ResetsPerSecond: 50, ControlFrameBurst: 1000,
+			ControlFramesPerSecond: 100,
+			MaxQueuedControlFrames: 1000, MaxInformationalResponses: 16,
 		},
 	}
 	if got := (Options{}).withDefaults(); !reflect.DeepEqual(got, want) {

@@ -81,7 +81,7 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	w.queueDrained = false
 	if c.opts.Budget.shouldShrinkWindows() {
 		if smaller := max(w.size/2, min(w.initialSize, shrunkWindowSize)); smaller < w.size {
-			c.opts.Budget.releaseGrowth(windowGrowth(w.size, w.initialSize) - windowGrowth(smaller, w.initialSize))
+			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize) - windowGrowth(smaller, w.initialSize))
 			w.size = smaller
 		}
 		return
@@ -93,14 +93,14 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	rtt := int64(max(c.currentRTT(now), minRTT))
 	want := int64(0)
 	if rtt < int64(highRTTThreshold) {
-		want = w.targetForLowRTT(now, rtt, queued)
+		want = w.targetSizeForLowRTT(now, rtt, queued)
 	} else if int64(queued) < w.size/8 || emptied {
-		want = w.targetForHighRTT(now, rtt)
+		want = w.targetSizeForHighRTT(now, rtt)
 	}
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
-			c.opts.Budget.reserveGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
+			c.opts.Budget.reserveWindowGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}
@@ -116,7 +116,7 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 // because the reader is then the bottleneck. A larger window would only
 // lengthen the queue, and data that waits in a long queue leaves the CPU cache,
 // which makes every later copy three times slower.
-func (w *recvWindow) targetForLowRTT(now, rtt int64, queued int) (want int64) {
+func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64) {
 	if w.sampleBytes < w.size/2 {
 		return 0
 	}
@@ -138,7 +138,7 @@ func (w *recvWindow) targetForLowRTT(now, rtt int64, queued int) (want int64) {
 // the sending rate every round trip, and the window must stay ahead of it.
 // Because data arrives in bursts, some is always queued, so the reader is
 // considered slow only if it never drains the queue.
-func (w *recvWindow) targetForHighRTT(now, rtt int64) (want int64) {
+func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
 	elapsed := max(now-w.sampleStart, rtt)
 	want = min(int64(8*float64(w.sampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
 	if now-w.sampleStart >= rtt {
@@ -148,8 +148,8 @@ func (w *recvWindow) targetForHighRTT(now, rtt int64) (want int64) {
 }
 
 // release returns the window's growth to the budget when the stream ends.
-func (w *recvWindow) release(c *Conn) {
-	c.opts.Budget.releaseGrowth(windowGrowth(w.size, w.initialSize))
+func (w *recvWindow) releaseGrowth(c *Conn) {
+	c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize))
 	w.size, w.streamEnded = min(w.size, w.initialSize), true
 }
 
@@ -195,7 +195,7 @@ func (c *Conn) announceInitialWindow() {
 		return
 	}
 	c.mu.Lock()
-	below := c.nextID
+	below := c.nextStreamID
 	c.mu.Unlock()
 	*f = initialWindowSetting{size: size, awaitingAck: true, delta: size - f.size, firstNewStreamID: below}
 	b := o.pendingBuffer()

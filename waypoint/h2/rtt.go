@@ -55,15 +55,15 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 
 // adjustForIncrease returns the shortest of the recent PING round trips if it
 // is much longer than known. Otherwise it returns known.
-func (p *rttEstimator) adjustForIncrease(known time.Duration) time.Duration {
+func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbes[0].Load())
 	for i := range p.recentProbes {
 		least = min(least, time.Duration(p.recentProbes[i].Load()))
 	}
-	if least >= minIncreasedRTT && least >= rttIncreaseFactor*known {
+	if least >= minIncreasedRTT && least >= rttIncreaseFactor*knownRTT {
 		return least
 	}
-	return known
+	return knownRTT
 }
 
 // RTT returns the shortest round-trip time measured on the connection, or 0 if
@@ -86,7 +86,7 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 		p.nextTransportQuery.Store(now + int64(transportRTTInterval))
 		p.transportRTT.Store(int64(t.RoundTrip()))
 	}
-	return p.adjustForIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
+	return p.adjustForRTTIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
 
 // maybeProbeRTT sends a PING to measure the round-trip time if one is due. It
@@ -105,12 +105,12 @@ func (c *Conn) maybeProbeRTT() {
 		return
 	}
 	p.probePending.Store(true)
-	c.out.queueControl(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
+	c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
 // recordData records that a DATA frame arrived, which allows maybeProbeRTT to
 // send the next PING.
-func (p *rttEstimator) recordData() {
+func (p *rttEstimator) recordDataReceived() {
 	if p.noDataSinceProbe.Load() {
 		p.noDataSinceProbe.Store(false)
 	}

@@ -31,15 +31,15 @@ package h2
 //
 // As a result, ten stalled streams leave more than 2 MiB of ztunnel's 16 MiB,
 // and any number of them leave enough for small messages.
-type windowShare struct {
-	maxConnWindow                               int64 // largest connection window seen
-	reserveMark, fairMark, pageMark, strictMark int64
-	pageQuota, smallQuota                       int64
+type sendWindowSharing struct {
+	maxConnWindow                                                                   int64 // largest connection window seen
+	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
+	mediumStreamQuota, smallStreamQuota                                             int64
 	// maxGrant is the largest credit that any stream has received in one
 	// WINDOW_UPDATE. The peer may have read this much without returning credit
 	// yet.
-	maxGrant int64
-	waiters  int // streams that have used up their share
+	maxWindowUpdate int64
+	waitingStreams  int // streams that have used up their share
 }
 
 // smallConnWindowLimit is the connection window size below which the receiver
@@ -48,8 +48,8 @@ type windowShare struct {
 const smallConnWindowLimit = 1 << 20
 
 const (
-	minSmallQuota = 1 << 10
-	minPageMark   = 256 << 10 // for the usual limit of 100 streams
+	minSmallStreamQuota     = 1 << 10
+	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
 // updateMarks recomputes the marks and quotas if window is the largest
@@ -61,41 +61,41 @@ const (
 // reserved. gRPC clients for Go, Java and C++ start with 64 KiB and enlarge the
 // window when two thirds of it are used in one round trip, so reserving half
 // would keep it small.
-func (h *windowShare) updateMarks(window int64) {
+func (h *sendWindowSharing) updateThresholds(window int64) {
 	if window <= h.maxConnWindow {
 		return
 	}
-	h.maxConnWindow, h.reserveMark = window, window/2-minSmallQuota
+	h.maxConnWindow, h.reserveThreshold = window, window/2-minSmallStreamQuota
 	if window < smallConnWindowLimit {
-		h.reserveMark = window / 8
+		h.reserveThreshold = window / 8
 	}
-	h.pageMark = min(window/4, max(window/32, minPageMark))
-	h.fairMark = max(window/6, h.pageMark)
-	h.strictMark = h.pageMark / 4
-	h.pageQuota = window / 64
-	h.smallQuota = max(h.pageMark/100, minSmallQuota)
+	h.mediumQuotaThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
+	h.fairShareThreshold = max(window/6, h.mediumQuotaThreshold)
+	h.smallQuotaThreshold = h.mediumQuotaThreshold / 4
+	h.mediumStreamQuota = window / 64
+	h.smallStreamQuota = max(h.mediumQuotaThreshold/100, minSmallStreamQuota)
 }
 
 // sendAllowance returns the number of bytes of the connection's send window
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold out.mu.
 func (s *Stream) sendAllowance() int64 {
-	w, h, left := &s.send, &s.conn.out.share, s.conn.out.window
+	w, h, left := &s.send, &s.conn.out.windowSharing, s.conn.out.connSendWindow
 	sent := w.peakWindow - w.window // sent but not yet credited
 	limit := left
 	if others := h.maxConnWindow - left - sent; !w.creditReceived && others > h.maxConnWindow/8 {
-		limit = w.peakWindow/2 + minSmallQuota - sent
+		limit = w.peakWindow/2 + minSmallStreamQuota - sent
 	}
-	if free := min(left-h.reserveMark, limit); free >= maxSendDataSize {
+	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
 		return free // enough for a full frame
 	}
 	inFlight := sent - w.peerReadBytes
 	return max(
-		min(left-h.reserveMark, limit),
-		min(left-h.fairMark-inFlight, limit),
-		min(left-h.pageMark, h.pageQuota-inFlight),
-		min(left-h.strictMark, h.smallQuota-inFlight),
-		min(left, h.smallQuota-sent))
+		min(left-h.reserveThreshold, limit),
+		min(left-h.fairShareThreshold-inFlight, limit),
+		min(left-h.mediumQuotaThreshold, h.mediumStreamQuota-inFlight),
+		min(left-h.smallQuotaThreshold, h.smallStreamQuota-inFlight),
+		min(left, h.smallStreamQuota-sent))
 }
 
 // inferPeerReads updates the estimate of how much of the stream's uncredited
@@ -108,14 +108,14 @@ func (s *Stream) sendAllowance() int64 {
 // peer could also keep sending requests without reading, so the estimate is
 // capped at the amount that a well-behaved peer may read without returning
 // credit.
-func (s *Stream) inferPeerReads() {
-	w, h := &s.send, &s.conn.out.share
+func (s *Stream) estimatePeerReadBytes() {
+	w, h := &s.send, &s.conn.out.windowSharing
 	frames := s.dataFramesReceived.Load()
-	if frames == w.framesAtReply {
+	if frames == w.framesReceivedAtReply {
 		return
 	}
-	w.framesAtReply = frames
-	w.peerReadBytes = max(w.peerReadBytes, min(w.sentBeforeReply, max(w.peakWindow/3, min(h.maxGrant, w.peakWindow/2))))
+	w.framesReceivedAtReply = frames
+	w.peerReadBytes = max(w.peerReadBytes, min(w.sentBeforeReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
 	w.sentBeforeReply = w.peakWindow - w.window
 }
 
@@ -125,30 +125,30 @@ func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, 
 // addSendCredit adds n bytes from the peer's WINDOW_UPDATE to the stream's send
 // window and wakes its writer. The caller must hold out.mu.
 func (s *Stream) addSendCredit(n int64) {
-	w, h := &s.send, &s.conn.out.share
+	w, h := &s.send, &s.conn.out.windowSharing
 	w.window += n
 	w.peakWindow = max(w.peakWindow, w.window)
 	w.creditReceived = true
 	w.sentBeforeReply, w.peerReadBytes = max(w.sentBeforeReply-n, 0), max(w.peerReadBytes-n, 0)
-	h.maxGrant = max(h.maxGrant, n)
+	h.maxWindowUpdate = max(h.maxWindowUpdate, n)
 	w.creditCond.Signal()
 }
 
 // waitForShare blocks a stream that has used up its share of the connection
 // window until the peer returns stream or connection credit. The caller must
 // hold out.mu.
-func (s *Stream) waitForShare() {
+func (s *Stream) waitForWindowShare() {
 	o := &s.conn.out
 	o.wakeNextWaiter()
-	o.share.waiters++
+	o.windowSharing.waitingStreams++
 	s.send.creditCond.Wait()
-	o.share.waiters--
+	o.windowSharing.waitingStreams--
 }
 
 // wakeShareWaiters wakes the streams blocked in waitForShare after the
 // connection's send window has increased. The caller must hold out.mu.
 func (c *Conn) wakeShareWaiters() {
-	if c.out.share.waiters == 0 {
+	if c.out.windowSharing.waitingStreams == 0 {
 		return
 	}
 	c.mu.Lock()

@@ -20,15 +20,15 @@ import (
 // A manualCreditClient is a client that returns stream and connection credit
 // only when the test does so explicitly.
 type manualCreditClient struct {
-	t                *testing.T
-	server           *Conn
-	fr               *http2.Framer
-	block            bytes.Buffer
-	enc              *hpack.Encoder
-	nextID           uint32
-	data             chan *http2.DataFrame // frames of streams from firstWatchedID
-	firstWatchedID   atomic.Uint32
-	firstStreamBytes atomic.Int64 // received on stream 1
+	t                    *testing.T
+	server               *Conn
+	fr                   *http2.Framer
+	headerBlockBuf       bytes.Buffer
+	enc                  *hpack.Encoder
+	nextID               uint32
+	dataFrames           chan *http2.DataFrame // frames of streams from firstWatchedID
+	firstWatchedStreamID atomic.Uint32
+	firstStreamBytes     atomic.Int64 // received on stream 1
 }
 
 // newManualCreditClient starts a server and connects to it with the given
@@ -68,14 +68,14 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 		_ = c.Serve()
 	})
 	fr, nc := dialRawClient(t, addr)
-	c := &manualCreditClient{t: t, server: <-ready, fr: fr, nextID: 1, data: make(chan *http2.DataFrame)}
+	c := &manualCreditClient{t: t, server: <-ready, fr: fr, nextID: 1, dataFrames: make(chan *http2.DataFrame)}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
-	c.enc = hpack.NewEncoder(&c.block)
-	c.firstWatchedID.Store(1 << 31)
+	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
+	c.firstWatchedStreamID.Store(1 << 31)
 	c.must(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))
 	c.must(fr.WriteWindowUpdate(0, connection-defaultWindow))
 	go func() {
-		defer close(c.data)
+		defer close(c.dataFrames)
 		for {
 			f, err := fr.ReadFrame()
 			if err != nil {
@@ -85,8 +85,8 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 				if d.StreamID == 1 {
 					c.firstStreamBytes.Add(int64(len(d.Data())))
 				}
-				if d.StreamID >= c.firstWatchedID.Load() {
-					c.data <- &http2.DataFrame{FrameHeader: d.FrameHeader}
+				if d.StreamID >= c.firstWatchedStreamID.Load() {
+					c.dataFrames <- &http2.DataFrame{FrameHeader: d.FrameHeader}
 				}
 			}
 		}
@@ -103,7 +103,7 @@ func (c *manualCreditClient) must(err error) {
 
 func (c *manualCreditClient) sendRequest(path string) uint32 {
 	c.t.Helper()
-	c.block.Reset()
+	c.headerBlockBuf.Reset()
 	for _, f := range []hpack.HeaderField{
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"},
 		{Name: ":path", Value: path},
@@ -114,7 +114,7 @@ func (c *manualCreditClient) sendRequest(path string) uint32 {
 	c.nextID += 2
 	talk := strings.HasPrefix(path, "/talk/")
 	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: id, BlockFragment: c.block.Bytes(), EndHeaders: true, EndStream: !talk,
+		StreamID: id, BlockFragment: c.headerBlockBuf.Bytes(), EndHeaders: true, EndStream: !talk,
 	}))
 	return id
 }
@@ -127,14 +127,14 @@ func (c *manualCreditClient) startStalledDownloads(n int) {
 		c.sendRequest("/endless")
 	}
 	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return countBlockedStreams(c.server) == n })
-	c.firstWatchedID.Store(c.nextID)
+	c.firstWatchedStreamID.Store(c.nextID)
 }
 
 // nextDataFrame waits for the next DATA frame on a stream that is not stalled.
 func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame {
 	c.t.Helper()
 	select {
-	case d, ok := <-c.data:
+	case d, ok := <-c.dataFrames:
 		if ok {
 			return d
 		}
@@ -282,7 +282,7 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 func connSendWindow(c *Conn) int64 {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	return c.out.window
+	return c.out.connSendWindow
 }
 
 // countBlockedStreams returns the number of streams on c that are waiting for
@@ -292,7 +292,7 @@ func countBlockedStreams(c *Conn) int {
 	defer c.out.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.out.share.waiters
+	n := c.out.windowSharing.waitingStreams
 	for _, s := range c.streams {
 		if s.send.window <= 0 {
 			n++

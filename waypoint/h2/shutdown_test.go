@@ -24,7 +24,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		nc, theirs := net.Pipe()
 		defer func() { _ = theirs.Close() }()
 		go func() {
-			ended <- NewServer(nc, Options{MaxStreams: 3}, func(s *Stream) {
+			ended <- NewServer(nc, Options{MaxLifetimeStreams: 3}, func(s *Stream) {
 				_ = s.WriteHead(okResponse(), true) // the client detects a failure
 			}).Serve()
 		}()

@@ -50,14 +50,14 @@ const (
 
 // recvState holds the receiving side of a stream.
 type recvState struct {
-	mu    sync.Mutex
-	ready sync.Cond
+	mu       sync.Mutex
+	readCond sync.Cond
 
 	head        *message.Head // returned by the next ReadHead
 	queuedHeads []queuedHead  // returned after head
 	// limitErr is set on a server if the request headers exceeded a limit.
 	// ReadHead returns it together with the incomplete headers.
-	limitErr *message.MalformedError
+	headerLimitErr *message.MalformedError
 
 	data    chunkQueue
 	trailer header.Fields // empty if there are no trailers
@@ -67,10 +67,10 @@ type recvState struct {
 	unreportedReset *message.ResetError // occurred before OnReset was called
 	// callbackDone is closed when the onReset callback returns. It is nil if
 	// the callback has not been called.
-	callbackDone chan struct{}
+	resetCallbackDone chan struct{}
 
-	window    recvWindow
-	heldBytes int64 // budget for large headers or trailers
+	window              recvWindow
+	reservedHeaderBytes int64 // budget for large headers or trailers
 
 	park   parkState
 	parked atomic.Bool // park.resume is set
@@ -112,15 +112,15 @@ type sendState struct {
 	sentBeforeReply int64
 	// framesAtReply is the value of Stream.dataFramesReceived when the latest
 	// reply began.
-	framesAtReply  uint32
-	creditReceived bool // at least one WINDOW_UPDATE arrived
+	framesReceivedAtReply uint32
+	creditReceived        bool // at least one WINDOW_UPDATE arrived
 
-	headersSent    bool // excludes 1xx responses
-	sentData       bool // at least one byte of the body was written
-	endStreamSent  bool
-	waitingForRoom bool // on output.dataCond or headersCond
-	dataBlocked    bool // a write waits for the peer to read
-	frameQueued    bool
+	headersSent           bool // excludes 1xx responses
+	sentData              bool // at least one byte of the body was written
+	endStreamSent         bool
+	waitingForBufferSpace bool // on output.dataCond or headersCond
+	dataBlocked           bool // a write waits for the peer to read
+	frameQueued           bool
 	// lastFrameOffset is the offset of the stream's last frame in output.buf.
 	// It is valid only if lastFrameGeneration equals output.bufGeneration.
 	lastFrameOffset     int32
@@ -139,7 +139,7 @@ var headPool = sync.Pool{New: func() any { return new(message.Head) }}
 
 func newStream(c *Conn, id uint32) *Stream {
 	s := &Stream{conn: c, id: id}
-	s.recv.ready.L = &s.recv.mu
+	s.recv.readCond.L = &s.recv.mu
 	s.send.creditCond.L = &c.out.mu
 	s.recv.contentLength = -1
 	return s
@@ -170,7 +170,7 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		case r.endStream:
 			return false, io.EOF
 		}
-		r.ready.Wait()
+		r.readCond.Wait()
 	}
 	head, end := r.head, r.headEndsStream
 	r.head, r.headEndsStream = nil, false
@@ -181,8 +181,8 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 	*h, *head = *head, *h
 	head.Reset()
 	headPool.Put(head)
-	if m := r.limitErr; m != nil {
-		r.limitErr = nil
+	if m := r.headerLimitErr; m != nil {
+		r.headerLimitErr = nil
 		return end, m
 	}
 	return end, nil
@@ -214,7 +214,7 @@ func (s *Stream) returnCreditAndUnlock(n int) {
 		credit = r.window.creditAfterRead(r.data.size, s.conn)
 	}
 	r.mu.Unlock()
-	s.conn.opts.Budget.addQueued(-int64(n))
+	s.conn.opts.Budget.addQueuedBytes(-int64(n))
 	if credit > 0 {
 		s.conn.sendWindowUpdate(s.id, credit)
 		s.conn.maybeProbeRTT()
@@ -259,7 +259,7 @@ func (s *Stream) awaitData() error {
 		case r.endStream:
 			return io.EOF
 		}
-		r.ready.Wait()
+		r.readCond.Wait()
 	}
 	return nil
 }
@@ -285,7 +285,7 @@ func (s *Stream) Trailer() *header.Fields {
 func (s *Stream) OnReset(f func(*message.ResetError)) {
 	s.recv.mu.Lock()
 	s.recv.onReset = f
-	missed, callbackDone := s.recv.unreportedReset, s.recv.callbackDone
+	missed, callbackDone := s.recv.unreportedReset, s.recv.resetCallbackDone
 	if f != nil {
 		s.recv.unreportedReset = nil
 	}
@@ -327,18 +327,18 @@ func (s *Stream) waitWritable(data bool) error {
 		case !data && !o.hasRoom() && (o.closing || o.err != nil): // the buffer will never drain
 			return notSentError(errClosedBeforeSend)
 		case !data && !o.hasRoom():
-			w.waitingForRoom = true
+			w.waitingForBufferSpace = true
 			// Do not use dataCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
 			o.headersCond.Wait()
-			w.waitingForRoom = false
-		case data && (!o.hasRoom() || o.window <= 0):
-			w.waitingForRoom, w.dataBlocked = true, true
+			w.waitingForBufferSpace = false
+		case data && (!o.hasRoom() || o.connSendWindow <= 0):
+			w.waitingForBufferSpace, w.dataBlocked = true, true
 			o.waitForRoom()
-			w.waitingForRoom, w.dataBlocked = false, false
+			w.waitingForBufferSpace, w.dataBlocked = false, false
 		case data && s.sendAllowance() <= 0:
 			w.dataBlocked = true
-			s.waitForShare()
+			s.waitForWindowShare()
 			w.dataBlocked = false
 		default:
 			return nil
@@ -372,21 +372,21 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.inferPeerReads()
+	s.estimatePeerReadBytes()
 	s.conn.announceInitialWindow()
 	for left := p.len(); left > 0; {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.sendAllowance(), int64(min(o.peerMaxFrame, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.sendAllowance(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
 		s.send.sentData = s.send.sentData || k > 0
-		o.window -= k
+		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minEarningFrameSize {
-			o.dataFrames.Add(1)
+		if left -= int(k); left == 0 || k >= minTokenEarningFrameSize {
+			o.dataFramesSent.Add(1)
 		}
 		o.wakeWriter()
 	}
@@ -399,7 +399,7 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 func (s *Stream) WriteBlock(b message.Block) error { return s.writeBlock(nil, b, nil) }
 
 func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error {
-	placed, err := s.tryQueueBlock(before, b, after)
+	placed, err := s.tryQueueZeroCopy(before, b, after)
 	if placed {
 		return nil
 	}
@@ -414,22 +414,22 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 // It returns false if b is not a large chunk from this package, if the
 // transport has no bulk support, or if the frame exceeds the send windows or
 // the peer's frame size.
-func (s *Stream) tryQueueBlock(before []byte, b message.Block, after []byte) (placed bool, err error) {
+func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.out
 	k, ok := b.(*chunk)
-	if !ok || o.bulk == nil || k.len() < minBlockSize {
+	if !ok || o.bulk == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.inferPeerReads()
+	s.estimatePeerReadBytes()
 	s.conn.announceInitialWindow()
 	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.sendAllowance() || n > int64(o.peerMaxFrame) {
+	if n > s.send.window || n > s.sendAllowance() || n > int64(o.peerMaxFrameSize) {
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
@@ -439,8 +439,8 @@ func (s *Stream) tryQueueBlock(before []byte, b message.Block, after []byte) (pl
 	h.b = append(h.b, after...)
 	s.send.window -= n
 	s.send.sentData = true
-	o.window -= n
-	o.dataFrames.Add(1)
+	o.connSendWindow -= n
+	o.dataFramesSent.Add(1)
 	o.wakeWriter()
 	return true, nil
 }
@@ -453,7 +453,7 @@ const typicalHeaderBlockSize = 512
 // returns the buffer for the payload. The caller must hold out.mu.
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
 	o, w := &s.conn.out, &s.send
-	o.reserve(frameHeaderLen + max(length, typicalHeaderBlockSize))
+	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
 	b := o.pendingBuffer()
 	w.lastFrameOffset, w.lastFrameGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
@@ -477,7 +477,7 @@ func (s *Stream) Flush() error {
 func (s *Stream) WriteHead(h *message.Head, end bool) error {
 	both, err := s.writeHead(h, end)
 	if err != nil {
-		if errors.Is(err, ErrGoAway) || errors.Is(err, ErrStreamIDs) {
+		if errors.Is(err, ErrGoAway) || errors.Is(err, ErrStreamIDsExhausted) {
 			s.Reset(message.RefusedStream) // nothing was sent; release the slot
 		}
 		return err
@@ -542,8 +542,8 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	b := s.beginFrame(0, frameHeaders, flags)
 	at := int(s.send.lastFrameOffset)
 	encode()
-	finishHeaderBlock(b, at, s.id, o.peerMaxFrame)
-	o.dataFrames.Add(1)
+	finishHeaderBlock(b, at, s.id, o.peerMaxFrameSize)
+	o.dataFramesSent.Add(1)
 	o.wakeWriter()
 }
 
@@ -608,7 +608,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		o.wakeWriter()
 	}
 	w.creditCond.Broadcast() // make a blocked Write fail
-	if w.waitingForRoom {
+	if w.waitingForBufferSpace {
 		o.dataCond.Broadcast()
 	}
 	return s.markHalfClosed(closedSend), nil

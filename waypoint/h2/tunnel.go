@@ -62,11 +62,11 @@ func (t tunnel) AwaitFor(d time.Duration) bool {
 				r.mu.Lock()
 				timedOut = true
 				r.mu.Unlock()
-				r.ready.Broadcast()
+				r.readCond.Broadcast()
 			})
 			defer timer.Stop()
 		}
-		r.ready.Wait()
+		r.readCond.Wait()
 	}
 	return true
 }
@@ -90,7 +90,7 @@ func (s *Stream) StopReading() bool {
 	}
 	unread := r.data.discardAll()
 	r.mu.Unlock()
-	s.conn.opts.Budget.addQueued(-int64(unread))
+	s.conn.opts.Budget.addQueuedBytes(-int64(unread))
 	s.wakeReader()
 	return true
 }
@@ -113,9 +113,9 @@ func (t tunnel) Close() error {
 	alreadyClosed := r.readClosed && !r.writeStillOpen
 	r.readClosed, r.writeStillOpen = true, false
 	unread := r.data.discardAll()
-	r.ready.Broadcast()
+	r.readCond.Broadcast()
 	r.mu.Unlock()
-	t.conn.opts.Budget.addQueued(-int64(unread))
+	t.conn.opts.Budget.addQueuedBytes(-int64(unread))
 	if alreadyClosed {
 		return nil
 	}

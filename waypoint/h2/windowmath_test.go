@@ -16,27 +16,27 @@ const (
 )
 
 func TestWindowShareMarks(t *testing.T) {
-	for _, want := range []windowShare{
+	for _, want := range []sendWindowSharing{
 		{
-			maxConnWindow: 64 * kib, reserveMark: 8 * kib, fairMark: 16 * kib, pageMark: 16 * kib, strictMark: 4 * kib,
-			pageQuota: kib, smallQuota: kib,
+			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib, mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
+			mediumStreamQuota: kib, smallStreamQuota: kib,
 		},
 		{
-			maxConnWindow: mib - 64, reserveMark: 131064, fairMark: 262128, pageMark: 262128, strictMark: 65532,
-			pageQuota: 16383, smallQuota: 2621,
+			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128, smallQuotaThreshold: 65532,
+			mediumStreamQuota: 16383, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: mib, reserveMark: 511 * kib, fairMark: 256 * kib, pageMark: 256 * kib, strictMark: 64 * kib,
-			pageQuota: 16 * kib, smallQuota: 2621,
+			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib, mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
+			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: 16 * mib, reserveMark: 8*mib - kib, fairMark: 2796202, pageMark: 512 * kib,
-			strictMark: 128 * kib, pageQuota: 256 * kib, smallQuota: 5242,
+			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202, mediumQuotaThreshold: 512 * kib,
+			smallQuotaThreshold: 128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
 		},
 	} {
-		var got windowShare
-		got.updateMarks(want.maxConnWindow)
-		if got.updateMarks(want.maxConnWindow - 1); got != want {
+		var got sendWindowSharing
+		got.updateThresholds(want.maxConnWindow)
+		if got.updateThresholds(want.maxConnWindow - 1); got != want {
 			t.Errorf("%+v, want\n%+v", got, want)
 		}
 	}
@@ -74,8 +74,8 @@ func TestSendAllowance(t *testing.T) {
 		{name: "… as far as there is any", left: 7, want: 7},
 	} {
 		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.out.share.updateMarks(16 * mib)
-		s.conn.out.window = c.left
+		s.conn.out.windowSharing.updateThresholds(16 * mib)
+		s.conn.out.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
 		s.send.window, s.send.peerReadBytes, s.send.creditReceived = 4*mib-c.sent, c.read, c.credited
 		if got := s.sendAllowance(); got != c.want {
@@ -113,7 +113,7 @@ func TestInferPeerReads(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.inferPeerReads(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
+		if s.estimatePeerReadBytes(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
 			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow,
 				step.read, step.most)
 		}
@@ -143,7 +143,7 @@ func TestBudgetScalesWindows(t *testing.T) {
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
 		}
-		if b.reserveGrowth(c.growth+1) || !b.reserveGrowth(c.growth) || b.Grown() != c.growth {
+		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.Grown() != c.growth {
 			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.Grown(), c.growth)
 		}
 	}
@@ -174,19 +174,19 @@ func TestTunnelCountScalesWindows(t *testing.T) {
 func TestBudgetHalfLimitThresholds(t *testing.T) {
 	b := NewBudget(1)
 	if b.SetLimit(100); b.Limit() != 100 || b.Hold(51) || !b.Hold(49) || !b.Hold(1) || b.Hold(1) {
-		t.Errorf("%d are held of %d", b.Held(), b.Limit())
+		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
 	}
-	if b.Release(1); b.Held() != 49 {
-		t.Errorf("%d are held", b.Held())
+	if b.Release(1); b.HeldBytes() != 49 {
+		t.Errorf("%d are held", b.HeldBytes())
 	}
-	if b.addQueued(50); b.shouldShrinkWindows() {
+	if b.addQueuedBytes(50); b.shouldShrinkWindows() {
 		t.Error("half is not more than half")
 	}
-	if b.addQueued(1); !b.shouldShrinkWindows() {
+	if b.addQueuedBytes(1); !b.shouldShrinkWindows() {
 		t.Error("more than half waits")
 	}
-	b.reserveGrowth(2)
-	if b.releaseGrowth(1); b.Grown() != 1 {
+	b.reserveWindowGrowth(2)
+	if b.releaseWindowGrowth(1); b.Grown() != 1 {
 		t.Errorf("grown by %d", b.Grown())
 	}
 }
@@ -202,7 +202,7 @@ func TestWindowTargetForHighRTT(t *testing.T) {
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
 		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read}
-		if got := w.targetForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since ||
+		if got := w.targetSizeForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since ||
 			w.sampleBytes != c.readAfter {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
@@ -224,7 +224,7 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read, sampledBefore: !c.first}
-		if got := w.targetForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since ||
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since ||
 			!w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
@@ -247,7 +247,7 @@ func TestRTTIncreaseDetection(t *testing.T) {
 		for i, d := range c.recent {
 			p.recentProbes[i].Store(int64(d))
 		}
-		if got := p.adjustForIncrease(c.known); got != c.want {
+		if got := p.adjustForRTTIncrease(c.known); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 
 // A testPort is an acceptor together with its in-memory listener. It runs on a
 // simulated clock that advances only when all goroutines are blocked.
-type testPort struct {
+type testAcceptor struct {
 	*Acceptor
 	t             *testing.T
 	acceptResults chan any // a net.Conn or an error for Accept
@@ -35,7 +35,7 @@ type testPort struct {
 	events []string
 }
 
-func (p *testPort) Accept() (net.Conn, error) {
+func (p *testAcceptor) Accept() (net.Conn, error) {
 	select {
 	case v := <-p.acceptResults:
 		if err, ok := v.(error); ok {
@@ -47,28 +47,28 @@ func (p *testPort) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *testPort) Close() error {
+func (p *testAcceptor) Close() error {
 	p.once.Do(func() { close(p.closed) })
 	return nil
 }
 
-func (p *testPort) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
+func (p *testAcceptor) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 
 // withTestPort runs f with an acceptor that accepts every CONNECT. It then
 // checks that no connection is still counted and no goroutine has leaked.
-func withTestPort(t *testing.T, set func(*testPort), f func(*testPort)) {
+func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAcceptor)) {
 	t.Helper()
 	cfg := newServerTLSConfig()
 	cfg.SessionTicketsDisabled = true // the client would not read the tickets
 	synctest.Test(t, func(t *testing.T) {
-		p := &testPort{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
+		p := &testAcceptor{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
 		p.Acceptor = &Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
 			Limit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(interface{ AwaitOrPark(h2.Parkable) bool }).AwaitOrPark(nopSleeper{})
+				s.Tunnel().(interface{ AwaitOrPark(h2.Parkable) bool }).AwaitOrPark(nopParkable{})
 			},
 		}
 		set(p)
@@ -100,7 +100,7 @@ type connWithRemoteIP struct {
 func (c connWithRemoteIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
 
 // dial opens a connection from ip without sending any data.
-func (p *testPort) dial(ip string) net.Conn {
+func (p *testAcceptor) dial(ip string) net.Conn {
 	local, remote := net.Pipe()
 	p.clients = append(p.clients, remote)
 	p.acceptResults <- connWithRemoteIP{local, ip}
@@ -108,14 +108,14 @@ func (p *testPort) dial(ip string) net.Conn {
 	return remote
 }
 
-func (p *testPort) newClient() *h2.Conn {
+func (p *testAcceptor) newClient() *h2.Conn {
 	c := h2.NewClient(tls.Client(p.dial("10.0.0.1"), &tls.Config{InsecureSkipVerify: true}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	synctest.Wait()
 	return c
 }
 
-func (p *testPort) openTunnel(c *h2.Conn) (message.Conn, error) {
+func (p *testAcceptor) openTunnel(c *h2.Conn) (message.Conn, error) {
 	defer synctest.Wait()
 	s, err := c.Open()
 	if err != nil {
@@ -124,7 +124,7 @@ func (p *testPort) openTunnel(c *h2.Conn) (message.Conn, error) {
 	return Connect(p.t.Context(), s, "10.0.0.2:80", nil, false)
 }
 
-func (p *testPort) mustOpenTunnel(c *h2.Conn) message.Conn {
+func (p *testAcceptor) mustOpenTunnel(c *h2.Conn) message.Conn {
 	p.t.Helper()
 	conn, err := p.openTunnel(c)
 	if err != nil {
@@ -133,7 +133,7 @@ func (p *testPort) mustOpenTunnel(c *h2.Conn) message.Conn {
 	return conn
 }
 
-func (p *testPort) recordEvent(words ...any) {
+func (p *testAcceptor) recordEvent(words ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.events = append(p.events, fmt.Sprint(words...))
@@ -141,7 +141,7 @@ func (p *testPort) recordEvent(words ...any) {
 
 // checkEvents verifies the callback events that were recorded since the last
 // call.
-func (p *testPort) checkEvents(want ...string) {
+func (p *testAcceptor) checkEvents(want ...string) {
 	p.t.Helper()
 	synctest.Wait()
 	p.mu.Lock()
@@ -158,11 +158,11 @@ func isClosed(c net.Conn) bool {
 }
 
 func TestAcceptorTracksConnections(t *testing.T) {
-	withTestPort(t, func(p *testPort) {
+	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnOpen = func(c *Conn) {
 			p.recordEvent("opened ", c.ID, " from ", c.Remote, " at ", c.Local, " ", c.TLS.HandshakeComplete)
 		}
-	}, func(p *testPort) {
+	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.checkEvents("opened 1 from 10.0.0.1:1 at pipe true", "opened 2 from 10.0.0.1:1 at pipe true")
 		p.mustOpenTunnel(first)
@@ -186,27 +186,27 @@ func TestAcceptorTracksConnections(t *testing.T) {
 }
 
 func TestFailedHandshakesAreReported(t *testing.T) {
-	failed := func(p *testPort) {
+	failed := func(p *testAcceptor) {
 		p.OnHandshakeError = func(from net.Addr, err error) {
 			p.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded))
 		}
 		p.OnOpen = func(*Conn) { p.recordEvent("opened") }
 	}
-	check := func(p *testPort, c net.Conn, events ...string) {
+	check := func(p *testAcceptor, c net.Conn, events ...string) {
 		p.t.Helper()
 		if p.checkEvents(events...); !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
 			p.t.Errorf("closed %v, %d have failed", isClosed(c), p.Stats.HandshakeFailed.Load())
 		}
 	}
 	t.Run("the client speaks no TLS", func(t *testing.T) {
-		withTestPort(t, failed, func(p *testPort) {
+		withTestAcceptor(t, failed, func(p *testAcceptor) {
 			c := p.dial("10.0.0.1")
 			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n")
 			check(p, c, "10.0.0.1:1 false")
 		})
 	})
 	t.Run("it says nothing for ten seconds", func(t *testing.T) {
-		withTestPort(t, failed, func(p *testPort) {
+		withTestAcceptor(t, failed, func(p *testAcceptor) {
 			c := p.dial("10.0.0.1")
 			if time.Sleep(10*time.Second - 1); isClosed(c) {
 				p.t.Error("closed before its time")
@@ -216,17 +216,17 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 		})
 	})
 	t.Run("there is no certificate", func(t *testing.T) {
-		withTestPort(t, func(p *testPort) {
+		withTestAcceptor(t, func(p *testAcceptor) {
 			failed(p)
 			p.TLSConfig = func() (*tls.Config, error) { return nil, errors.New("none yet") }
-		}, func(p *testPort) { check(p, p.dial("10.0.0.1")) })
+		}, func(p *testAcceptor) { check(p, p.dial("10.0.0.1")) })
 	})
 }
 
 // TestAcceptErrorBackoff verifies that the pause after an Accept error doubles
 // from 5 ms up to one second, and is reset by a successful accept.
 func TestAcceptErrorBackoff(t *testing.T) {
-	withTestPort(t, func(*testPort) {}, func(p *testPort) {
+	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		for _, pauses := range [][]time.Duration{{0, 5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000}, {0, 5, 10}} {
 			for _, ms := range pauses {
 				began := time.Now()
@@ -240,7 +240,7 @@ func TestAcceptErrorBackoff(t *testing.T) {
 }
 
 func TestServeReturnsWhenListenerCloses(t *testing.T) {
-	withTestPort(t, func(*testPort) {}, func(p *testPort) {
+	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		_ = p.Close()
 		if time.Sleep(time.Second); len(p.serveErr) == 0 {
 			p.t.Error("Serve goes on")
@@ -249,7 +249,7 @@ func TestServeReturnsWhenListenerCloses(t *testing.T) {
 }
 
 func TestLimitCountsFromAcceptToClose(t *testing.T) {
-	withTestPort(t, func(p *testPort) { p.Limit.Max = 2 }, func(p *testPort) {
+	withTestAcceptor(t, func(p *testAcceptor) { p.Limit.Max = 2 }, func(p *testAcceptor) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
 			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
@@ -274,7 +274,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
 		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
-		withTestPort(t, func(p *testPort) { p.PendingConns.Max = c.limit }, func(p *testPort) {
+		withTestAcceptor(t, func(p *testAcceptor) { p.PendingConns.Max = c.limit }, func(p *testAcceptor) {
 			p.mustOpenTunnel(p.newClient()) // this connection is no longer pending
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
@@ -294,11 +294,11 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 }
 
 func TestShouldShedDecidesUnderOverload(t *testing.T) {
-	withTestPort(t, func(p *testPort) {
+	withTestAcceptor(t, func(p *testAcceptor) {
 		// Exhausted from the start.
 		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
 		p.ShouldShed = func(c *Conn) bool { return c.ID == 1 }
-	}, func(p *testPort) {
+	}, func(p *testAcceptor) {
 		_, err := p.openTunnel(p.newClient())
 		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
 			p.t.Errorf("the first client: %v", err)
@@ -311,7 +311,7 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 // after one to two seconds. OnParked must be called for that, and for the
 // tunnels of a closed connection.
 func TestIdleTunnelsAreParked(t *testing.T) {
-	withTestPort(t, func(p *testPort) { p.OnParked = func(n int) { p.recordEvent(n) } }, func(p *testPort) {
+	withTestAcceptor(t, func(p *testAcceptor) { p.OnTunnelsParked = func(n int) { p.recordEvent(n) } }, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
 		time.Sleep(2*time.Second - 1)
@@ -329,7 +329,7 @@ func TestIdleTunnelsAreParked(t *testing.T) {
 }
 
 func TestManyGoroutinesSpeedUpParking(t *testing.T) {
-	withTestPort(t, func(p *testPort) { p.OnParked = func(n int) { p.recordEvent(n) } }, func(p *testPort) {
+	withTestAcceptor(t, func(p *testAcceptor) { p.OnTunnelsParked = func(n int) { p.recordEvent(n) } }, func(p *testAcceptor) {
 		for range busyGoroutineCount {
 			go time.Sleep(time.Second)
 		}
@@ -343,7 +343,7 @@ func TestManyGoroutinesSpeedUpParking(t *testing.T) {
 // immediately, and that others get it after NewConnGrace. The Grace period
 // starts with the GOAWAY.
 func TestDrainTiming(t *testing.T) {
-	withTestPort(t, func(*testPort) {}, func(p *testPort) {
+	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()
 		tunnels := []message.Conn{p.mustOpenTunnel(used)}
 		began := time.Now()
@@ -363,6 +363,6 @@ func TestDrainTiming(t *testing.T) {
 }
 
 // nopSleeper is an [h2.Parkable] that does nothing when its tunnel is resumed.
-type nopSleeper struct{}
+type nopParkable struct{}
 
-func (nopSleeper) Park() func() { return func() {} }
+func (nopParkable) Park() func() { return func() {} }

@@ -66,7 +66,7 @@ func TestTunnelDeadlines(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			tunnel := &resetTimingConn{startTime: time.Now()}
 			tunnel.resetAfter.Store(-1)
-			conn := NetConn(tunnel)
+			conn := ToNetConn(tunnel)
 			if err := c.set(conn); err != nil {
 				t.Error(err)
 			}
@@ -87,8 +87,8 @@ func TestTunnelDeadlines(t *testing.T) {
 func TestTCPHalfCloseAndReset(t *testing.T) {
 	s, peer := newSocketPair(t)
 	c := FromNetConn(s.TCPConn)
-	if got, ok := NetConn(c).(*socket); !ok || asSocket(got) != got {
-		t.Errorf("below is a %T", NetConn(c))
+	if got, ok := ToNetConn(c).(*socket); !ok || asSocket(got) != got {
+		t.Errorf("below is a %T", ToNetConn(c))
 	}
 	if got := LocalAddr(c); got.String() != peer.RemoteAddr().String() || TLSState(c) != nil {
 		t.Errorf("%v, TLS %v", got, TLSState(c))
@@ -120,7 +120,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	} {
 		local, peer := net.Pipe()
 		c := FromNetConn(local)
-		if !c.(*netConn).Readable() || LocalAddr(c).IsValid() || NetConn(c) != local {
+		if !c.(*netConnAdapter).Readable() || LocalAddr(c).IsValid() || ToNetConn(c) != local {
 			t.Error("a pipe is taken for TCP")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
@@ -129,7 +129,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || NetConn(c) != net.Conn(c) ||
+	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || ToNetConn(c) != net.Conn(c) ||
 		LocalAddr(&resetTimingConn{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}

@@ -150,7 +150,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 			_, _ = io.Copy(io.Discard, s)
 			return
 		}
-		c := tls.Server(hbone.NetConn(s.Tunnel()), inner)
+		c := tls.Server(hbone.ToNetConn(s.Tunnel()), inner)
 		_, _ = io.Copy(c, c)
 		_ = c.Close()
 	})
@@ -159,7 +159,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	secure := tls.Client(hbone.NetConn(conn), &tls.Config{InsecureSkipVerify: true})
+	secure := tls.Client(hbone.ToNetConn(conn), &tls.Config{InsecureSkipVerify: true})
 	if _, err := secure.Write([]byte("secret")); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	if err := tls.Client(hbone.NetConn(silent),
+	if err := tls.Client(hbone.ToNetConn(silent),
 		&tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx); err == nil {
 		t.Error("a handshake with nobody succeeded")
 	}
@@ -201,7 +201,7 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inside := hbone.FromNetConn(hbone.TLSClient(hbone.NetConn(tunnel), &tls.Config{InsecureSkipVerify: true}))
+	inside := hbone.FromNetConn(hbone.TLSClient(hbone.ToNetConn(tunnel), &tls.Config{InsecureSkipVerify: true}))
 	for name, c := range map[string]message.Conn{"the tunnel": tunnel, "TLS in it": inside} {
 		if info := hbone.PeerInfoOf(c); info == nil || info.Baggage != "service.name=cart" {
 			t.Errorf("%s: %+v", name, info)
@@ -347,7 +347,7 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
-		a.OnParked = func(n int) { free <- n }
+		a.OnTunnelsParked = func(n int) { free <- n }
 	})
 	c := dialHTTP2(t, addr)
 	for range 3 {

@@ -23,7 +23,7 @@ import (
 // behaves like a net.TCPConn.
 type socket struct {
 	*net.TCPConn
-	in, out ioState
+	readState, writeState ioState
 	// These are nil unless LimitBuffers was called.
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }
@@ -32,7 +32,7 @@ type socket struct {
 // called before c is used. It does nothing unless c is a TCP connection from
 // [FromNetConn].
 func LimitBuffers(c message.Conn, budget *sockbuf.Budget) {
-	s, ok := NetConn(c).(*socket)
+	s, ok := ToNetConn(c).(*socket)
 	if !ok {
 		return
 	}

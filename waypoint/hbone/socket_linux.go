@@ -16,12 +16,12 @@ import (
 // An ioState holds the arguments and results of the current read or write on a
 // socket, so that a call does not allocate a closure.
 type ioState struct {
-	raw      syscall.RawConn // nil if the connection is closed
-	step     func(fd uintptr) bool
-	stepOnce func(fd uintptr) bool // like step, but never waits for the poller
-	buf      []byte
-	n        int
-	err      error
+	raw         syscall.RawConn // nil if the connection is closed
+	tryIO       func(fd uintptr) bool
+	tryIONoWait func(fd uintptr) bool // like step, but never waits for the poller
+	buf         []byte
+	n           int
+	err         error
 }
 
 func (s *socket) init() {
@@ -29,25 +29,25 @@ func (s *socket) init() {
 	if err != nil {
 		return // already closed; net.TCPConn reports that
 	}
-	s.in.raw, s.in.step = raw, s.in.read
-	s.in.stepOnce = func(fd uintptr) bool { s.in.read(fd); return true }
-	s.out.raw, s.out.step = raw, s.out.write
+	s.readState.raw, s.readState.tryIO = raw, s.readState.read
+	s.readState.tryIONoWait = func(fd uintptr) bool { s.readState.read(fd); return true }
+	s.writeState.raw, s.writeState.tryIO = raw, s.writeState.write
 }
 
 // Read implements net.Conn.
 func (s *socket) Read(p []byte) (int, error) {
-	if s.in.raw == nil || len(p) == 0 {
+	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	return s.read(p, s.in.step)
+	return s.read(p, s.readState.tryIO)
 }
 
 // readReady is like Read, but returns [h2.ErrNotReady] instead of blocking.
 func (s *socket) readReady(p []byte) (int, error) {
-	if s.in.raw == nil || len(p) == 0 {
+	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	n, err := s.read(p, s.in.stepOnce)
+	n, err := s.read(p, s.readState.tryIONoWait)
 	if n == 0 && err == nil {
 		err = h2.ErrNotReady
 	}
@@ -55,7 +55,7 @@ func (s *socket) readReady(p []byte) (int, error) {
 }
 
 func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
-	t := &s.in
+	t := &s.readState
 	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Read(step)
 	t.buf = nil
@@ -73,13 +73,13 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 
 // Write implements net.Conn.
 func (s *socket) Write(p []byte) (int, error) {
-	t := &s.out
+	t := &s.writeState
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
 	s.sendBuffer.Transferred(len(p))
 	t.buf, t.n, t.err = p, 0, nil
-	err := t.raw.Write(t.step)
+	err := t.raw.Write(t.tryIO)
 	t.buf = nil
 	if err == nil {
 		err = t.err
@@ -136,12 +136,12 @@ func (t *ioState) write(fd uintptr) bool {
 // The average would reveal a longer path sooner, but load and delayed ACKs also
 // inflate it.
 func (s *socket) minRTT() time.Duration {
-	if s.in.raw == nil {
+	if s.readState.raw == nil {
 		return 0
 	}
 	var info *unix.TCPInfo
 	var sockErr error
-	err := s.in.raw.Control(func(fd uintptr) {
+	err := s.readState.raw.Control(func(fd uintptr) {
 		info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	})
 	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // no measurement yet

@@ -38,7 +38,7 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 			t.Errorf("at the end: %d, %v", n, err)
 		}
 	}
-	if s.in.buf != nil {
+	if s.readState.buf != nil {
 		t.Error("the caller's memory is kept")
 	}
 }
@@ -55,7 +55,7 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 			t.Errorf("%d, %v, want %v", n, got, want)
 		}
 	}
-	if s.out.buf != nil {
+	if s.writeState.buf != nil {
 		t.Error("the caller's memory is kept")
 	}
 }
@@ -63,7 +63,7 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 func TestRoundTripIsKernelMinRTT(t *testing.T) {
 	server, _ := newTLSPair(t)
 	kernel := func() (rtt time.Duration) {
-		_ = server.batcher.in.raw.Control(func(fd uintptr) {
+		_ = server.batcher.readState.raw.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil &&
 				info.Min_rtt != 1<<32-1 {
 				rtt = time.Duration(info.Min_rtt) * time.Microsecond

@@ -117,7 +117,7 @@ func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 // checking the TLS layer needs a deadline, which would reset the tunnel.
 func (c *TLSConn) Readable() bool {
 	s, ok := c.NetConn().(tcpConn)
-	return !ok || h1.Poll(s) || c.hasBufferedData()
+	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
 }
 
 // hasBufferedData reports whether the TLS layer holds data or records that it
@@ -144,13 +144,13 @@ func (c *TLSConn) NetConn() net.Conn {
 // maxBatchSize is the number of bytes at which a batch is written with one
 // system call. It is the amount that the kernel segments into packets at once
 // (GSO).
-const maxBatchSize = 64 << 10
+const maxRecordBatchBytes = 64 << 10
 
 // batchBufferPool holds buffers with space for maxBatchSize bytes plus one more
 // record, including its header and tag. The buffers carry no state between
 // uses.
 var batchBufferPool = sync.Pool{New: func() any {
-	return new(make([]byte, 0, maxBatchSize+maxRecordSize+256))
+	return new(make([]byte, 0, maxRecordBatchBytes+maxRecordSize+256))
 }}
 
 // A recordBatcher buffers the TLS records that are written between beginBatch
@@ -187,7 +187,7 @@ func (c *recordBatcher) Write(p []byte) (int, error) {
 		c.buf = batchBufferPool.Get().(*[]byte)
 	}
 	*c.buf = append(*c.buf, p...)
-	if len(*c.buf) >= maxBatchSize {
+	if len(*c.buf) >= maxRecordBatchBytes {
 		return len(p), c.sendLocked()
 	}
 	return len(p), nil

@@ -9,7 +9,7 @@ type CaseFormat struct {
 	// header names, and are forwarded with that case (preserve_case). If
 	// ProperCaseAdded is also true, headers that are added later are written
 	// Like-This.
-	Preserve, ProperCaseAdded bool
+	Preserve, ProperCaseAddedHeaders bool
 	// If ProperCase is true, names are written Like-This in messages that did
 	// not record their original case (proper_case_words).
 	ProperCase bool
@@ -54,11 +54,11 @@ func (s *NameCasing) Format(name string) string {
 	}
 	b := []byte(name)
 	for i, c := range b {
-		if 'a' <= c && c <= 'z' && (i == 0 || !isWordByte(name[i-1])) {
+		if 'a' <= c && c <= 'z' && (i == 0 || !isLowerAlphanumeric(name[i-1])) {
 			b[i] = c - 'a' + 'A'
 		}
 	}
 	return string(b)
 }
 
-func isWordByte(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
+func isLowerAlphanumeric(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }

@@ -18,9 +18,9 @@ import (
 const (
 	// Step is the interval that one [Point] covers. At this resolution, a chart
 	// has a useful shape within a minute of the first request.
-	Step = 5 * time.Second
+	SampleInterval = 5 * time.Second
 	// Length is the number of points per Service, which cover 15 minutes.
-	Length = 180
+	PointsPerSeries = 180
 	// maxServices limits memory use to about 20 MB. Further Services have no
 	// history until others become idle.
 	maxServices = 5000
@@ -63,32 +63,32 @@ type Report struct {
 // use, and its methods are safe for concurrent use. Observe does nothing on a
 // nil Recorder.
 type Recorder struct {
-	mu       sync.Mutex
-	services map[string]*service
-	end      time.Time // of the latest point
-	changes  []time.Time
-	timer    *time.Timer
-	closed   bool
+	mu                sync.Mutex
+	services          map[string]*serviceCounters
+	lastSampleTime    time.Time // of the latest point
+	configChangeTimes []time.Time
+	timer             *time.Timer
+	closed            bool
 }
 
 // Observe records a completed request or TCP session. The caller passes the
 // same handle for all records of one filter chain.
-func (h *Recorder) Observe(handle *Handle, r *telemetry.Record) {
+func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
 	if h == nil {
 		return
 	}
 	s := handle.service.Load()
 	if s == nil || s.retired.Load() {
-		s = h.lookUp(r.FilterChain)
+		s = h.countersForChain(r.FilterChain)
 		handle.service.Store(s)
 	}
-	s.count(r)
+	s.countRecord(r)
 }
 
 // hostOf returns the host in the name of a Service's filter chain or cluster,
 // which istiod formats as "inbound-vip|80|http|HOST". It returns "" for other
 // names.
-func hostOf(name string) string {
+func serviceHostFromName(name string) string {
 	if i := strings.LastIndexByte(name, '|'); i >= 0 {
 		return name[i+1:]
 	}
@@ -97,10 +97,10 @@ func hostOf(name string) string {
 
 // lookUp returns the counters for a filter chain, and starts sampling if they
 // are the first.
-func (h *Recorder) lookUp(chain string) *service {
+func (h *Recorder) countersForChain(chain string) *serviceCounters {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	host := hostOf(chain)
+	host := serviceHostFromName(chain)
 	if h.services[host] == nil && len(h.services) >= maxServices {
 		host = "" // collects the traffic that no report includes
 	}
@@ -108,32 +108,32 @@ func (h *Recorder) lookUp(chain string) *service {
 		return s
 	}
 	if len(h.services) == 0 {
-		h.services, h.end = map[string]*service{}, time.Now()
+		h.services, h.lastSampleTime = map[string]*serviceCounters{}, time.Now()
 		if !h.closed {
-			h.timer = time.AfterFunc(Step, h.sample)
+			h.timer = time.AfterFunc(SampleInterval, h.sampleAllServices)
 		}
 	}
-	s := &service{}
+	s := &serviceCounters{}
 	h.services[host] = s
 	return s
 }
 
 // sample appends a point to every Service, and drops the Services whose whole
 // history is empty.
-func (h *Recorder) sample() {
+func (h *Recorder) sampleAllServices() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.end = h.end.Add(Step)
+	h.lastSampleTime = h.lastSampleTime.Add(SampleInterval)
 	for host, s := range h.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
-		if s.sample(); s.idleSteps >= Length || host == "" && len(h.services) < maxServices {
+		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries || host == "" && len(h.services) < maxServices {
 			s.retired.Store(true)
 			delete(h.services, host)
 		}
 	}
 	if len(h.services) > 0 && !h.closed {
-		h.timer.Reset(time.Until(h.end.Add(Step)))
+		h.timer.Reset(time.Until(h.lastSampleTime.Add(SampleInterval)))
 	}
 }
 
@@ -146,29 +146,29 @@ func (h *Recorder) IsEmpty() bool {
 
 // MarkChange records that the filter chain or cluster with the given name has
 // changed.
-func (h *Recorder) MarkChange(name string) {
+func (h *Recorder) RecordConfigChange(name string) {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.changes = appendChange(h.changes, now)
-	if s := h.services[hostOf(name)]; s != nil {
-		s.changes = appendChange(s.changes, now)
+	h.configChangeTimes = appendChangeTime(h.configChangeTimes, now)
+	if s := h.services[serviceHostFromName(name)]; s != nil {
+		s.configChangeTimes = appendChangeTime(s.configChangeTimes, now)
 	}
 }
 
 // appendChange appends now unless the last change is less than a step old.
-func appendChange(changes []time.Time, now time.Time) []time.Time {
-	if n := len(changes); n > 0 && now.Sub(changes[n-1]) < Step {
+func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
+	if n := len(changes); n > 0 && now.Sub(changes[n-1]) < SampleInterval {
 		return changes
 	}
-	return append(recent(changes, now), now)
+	return append(recentChanges(changes, now), now)
 }
 
 // recent returns a copy of the changes that are within the history.
-func recent(changes []time.Time, now time.Time) []time.Time {
+func recentChanges(changes []time.Time, now time.Time) []time.Time {
 	var out []time.Time
 	for _, at := range changes {
-		if now.Sub(at) < Length*Step {
+		if now.Sub(at) < PointsPerSeries*SampleInterval {
 			out = append(out, at)
 		}
 	}
@@ -181,14 +181,14 @@ func (h *Recorder) Report(hosts []string) *Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	report := &Report{
-		End: now, StepSeconds: Step.Seconds(), Changes: recent(h.changes, now), Services: map[string]Series{},
+		End: now, StepSeconds: SampleInterval.Seconds(), Changes: recentChanges(h.configChangeTimes, now), Services: map[string]Series{},
 	}
 	if len(h.services) > 0 {
-		report.End = h.end
+		report.End = h.lastSampleTime
 	}
 	for _, host := range hosts {
 		if s := h.services[host]; s != nil && host != "" {
-			report.Services[host] = Series{Points: s.points(), Changes: recent(s.changes, now)}
+			report.Services[host] = Series{Points: s.points(), Changes: recentChanges(s.configChangeTimes, now)}
 		}
 	}
 	return report

@@ -13,7 +13,7 @@ import (
 
 const cartChain = "inbound-vip|80|http|cart"
 
-func request(chain string, status int, duration time.Duration) *telemetry.Record {
+func newRequestRecord(chain string, status int, duration time.Duration) *telemetry.Record {
 	return &telemetry.Record{
 		FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.MillisOf(duration),
 	}
@@ -23,23 +23,23 @@ func TestPointsSummarizeEachStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle Handle
+		var handle ServiceHandle
 		for range 98 {
-			h.Observe(&handle, request(cartChain, 200, time.Millisecond))
+			h.Observe(&handle, newRequestRecord(cartChain, 200, time.Millisecond))
 		}
-		h.Observe(&handle, request(cartChain, 503, 100*time.Millisecond))
-		h.Observe(&handle, request(cartChain, 200, time.Minute))
-		denied := request(cartChain, 403, time.Hour)
+		h.Observe(&handle, newRequestRecord(cartChain, 503, 100*time.Millisecond))
+		h.Observe(&handle, newRequestRecord(cartChain, 200, time.Minute))
+		denied := newRequestRecord(cartChain, 403, time.Hour)
 		denied.Authz.Verdict = &telemetry.Verdict{}
 		h.Observe(&handle, denied)
 		// TCP.
 		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.MillisOf(time.Hour)})
-		time.Sleep(Step + time.Second)
-		h.MarkChange("inbound-vip|80|http/v2|cart")
-		h.MarkChange(cartChain)
+		time.Sleep(SampleInterval + time.Second)
+		h.RecordConfigChange("inbound-vip|80|http/v2|cart")
+		h.RecordConfigChange(cartChain)
 		changed := time.Now()
-		time.Sleep(Step)
-		h.MarkChange("inbound-vip|80|http|catalog")
+		time.Sleep(SampleInterval)
+		h.RecordConfigChange("inbound-vip|80|http|catalog")
 
 		report := h.Report([]string{"cart", "catalog"})
 		want := map[string]Series{"cart": {
@@ -56,21 +56,21 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle Handle
-		for range 2 * Length {
-			h.Observe(&handle, request(cartChain, 200, 0))
-			time.Sleep(Step)
+		var handle ServiceHandle
+		for range 2 * PointsPerSeries {
+			h.Observe(&handle, newRequestRecord(cartChain, 200, 0))
+			time.Sleep(SampleInterval)
 			synctest.Wait()
 		}
-		if n := len(h.Report([]string{"cart"}).Services["cart"].Points); n != Length {
-			t.Errorf("%d points, want %d", n, Length)
+		if n := len(h.Report([]string{"cart"}).Services["cart"].Points); n != PointsPerSeries {
+			t.Errorf("%d points, want %d", n, PointsPerSeries)
 		}
-		time.Sleep((Length + 1) * Step)
+		time.Sleep((PointsPerSeries + 1) * SampleInterval)
 		if !h.IsEmpty() {
 			t.Fatal("an idle Service was kept")
 		}
-		h.Observe(&handle, request(cartChain, 200, 0))
-		time.Sleep(Step + time.Second)
+		h.Observe(&handle, newRequestRecord(cartChain, 200, 0))
+		time.Sleep(SampleInterval + time.Second)
 		if got := h.Report([]string{"cart"}).Services["cart"].Points; len(got) != 1 || got[0].Requests != 1 {
 			t.Errorf("points = %+v, want one with one request", got)
 		}
@@ -81,7 +81,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 	var h Recorder
 	defer h.Close()
 	for i := range maxServices + 100 {
-		h.Observe(&Handle{}, request(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
+		h.Observe(&ServiceHandle{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,7 +93,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 func TestObserveDoesNotAllocate(t *testing.T) {
 	var h Recorder
 	defer h.Close()
-	handle, r := &Handle{}, request(cartChain, 200, time.Millisecond)
+	handle, r := &ServiceHandle{}, newRequestRecord(cartChain, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -101,18 +101,18 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 
 func TestBucketBoundsAreWithinAQuarter(t *testing.T) {
 	for micros := uint64(0); micros <= math.MaxUint32; micros += micros/9 + 1 {
-		if bound := uint64(upperBound(bucketOf(uint32(micros)))); bound < micros || bound > micros+micros/4 {
+		if bound := uint64(bucketUpperBound(latencyBucketOf(uint32(micros)))); bound < micros || bound > micros+micros/4 {
 			t.Fatalf("the bound for %d µs is %d", micros, bound)
 		}
 	}
-	if last := bucketOf(math.MaxUint32); last != numBuckets-1 || upperBound(last) != math.MaxUint32 {
-		t.Errorf("the last bucket is %d, with the bound %d", last, upperBound(last))
+	if last := latencyBucketOf(math.MaxUint32); last != numLatencyBuckets-1 || bucketUpperBound(last) != math.MaxUint32 {
+		t.Errorf("the last bucket is %d, with the bound %d", last, bucketUpperBound(last))
 	}
 }
 
 func TestMergeAlignsTheLatestPoints(t *testing.T) {
 	at := time.Unix(1000, 0)
-	got := Merge([]Report{
+	got := MergeReports([]Report{
 		{End: at, Services: map[string]Series{"cart": {[]Point{{Requests: 2, P99: 9}}, []time.Time{at}}}},
 		{End: at.Add(time.Second), Services: map[string]Series{
 			"cart": {[]Point{{Requests: 1}, {Requests: 3, Errors: 1, P99: 5}}, []time.Time{at.Add(time.Millisecond)}},

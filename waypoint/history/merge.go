@@ -8,8 +8,8 @@ import (
 // Merge combines the reports of several replicas. It adds their counts and
 // takes the highest P99. Replicas sample at different moments, so their points
 // are aligned to within one step.
-func Merge(reports []Report) *Report {
-	merged := &Report{StepSeconds: Step.Seconds(), Services: map[string]Series{}}
+func MergeReports(reports []Report) *Report {
+	merged := &Report{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {
 		if r.End.After(merged.End) {
 			merged.End = r.End
@@ -41,7 +41,7 @@ func addPoints(a, b []Point) []Point {
 func mergeChanges(a, b []time.Time) []time.Time {
 	var merged []time.Time
 	for _, at := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), time.Time.Compare) {
-		if len(merged) == 0 || at.Sub(merged[len(merged)-1]) >= Step {
+		if len(merged) == 0 || at.Sub(merged[len(merged)-1]) >= SampleInterval {
 			merged = append(merged, at)
 		}
 	}

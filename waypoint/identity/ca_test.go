@@ -36,7 +36,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	ca.withLock(func() { ca.extraRoots = odd })
 	var log logBuffer
 	cfg.Log = log.logger()
-	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{Root: cfg.Root, Log: cfg.Log}))
+	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir, Log: cfg.Log}))
 	testutil.WaitFor(t, "a certificate", func() bool {
 		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
 	})
@@ -86,7 +86,7 @@ func TestMountedCertificates(t *testing.T) {
 			ca, cfg := startCA(t)
 			cfg.OutputDir = c.output
 			for f, data := range c.files {
-				writeFile(t, data, cfg.Root, fileMountedDir, f)
+				writeFile(t, data, cfg.RootDir, fileMountedDir, f)
 			}
 			store := runSource(t, cfg)
 			testutil.WaitFor(t, "a certificate", func() bool {
@@ -116,7 +116,7 @@ func TestMountedCertificates(t *testing.T) {
 func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	t.Parallel()
 	_, cfg := startCA(t)
-	writeFile(t, newTestCA(t, "other", nil).pem, cfg.Root, fileMountedDir, rootCertFile)
+	writeFile(t, newTestCA(t, "other", nil).pem, cfg.RootDir, fileMountedDir, rootCertFile)
 	store := runSource(t, cfg)
 	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
 }
@@ -127,7 +127,7 @@ func TestMountedRootIsNotUsedForCA(t *testing.T) {
 func TestOptionalTokenIsOmitted(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	if err := os.Remove(filepath.Join(cfg.Root, defaultTokenFile)); err != nil {
+	if err := os.Remove(filepath.Join(cfg.RootDir, defaultTokenFile)); err != nil {
 		t.Fatal(err)
 	}
 	ca.withLock(func() { ca.token = "" })

@@ -85,7 +85,7 @@ func (s *fakeCAServer) CreateCertificate(
 	for _, u := range csr.URIs {
 		uris = append(uris, cmp.Or(s.identityOverride, u.String()))
 	}
-	chain, _ := s.ca.issue(nopT{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
+	chain, _ := s.ca.issue(helperOnlyTB{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
 	return &securityv1.IstioCertificateResponse{
 		CertChain: []string{string(chain), *cmp.Or(s.rootsOverride, new(string(s.extraRoots)+string(s.ca.pem)))},
 	}, nil
@@ -93,9 +93,9 @@ func (s *fakeCAServer) CreateCertificate(
 
 // nopT is a testing.TB that implements only Helper. It lets the server
 // goroutine call test helpers that need nothing else.
-type nopT struct{ testing.TB }
+type helperOnlyTB struct{ testing.TB }
 
-func (nopT) Helper() {}
+func (helperOnlyTB) Helper() {}
 
 func (s *fakeCAServer) withLock(f func()) {
 	s.mu.Lock()
@@ -130,7 +130,7 @@ func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	dir := t.TempDir()
 	writeFile(t, []byte("token-1\n"), dir, defaultTokenFile)
 	writeFile(t, ca.pem, dir, istiodRootFile)
-	return s, SourceConfig{Root: dir, CSR: CSRConfig{
+	return s, SourceConfig{RootDir: dir, CSR: CSRConfig{
 		Address: ln.Addr().String(), ServerName: "istiod.istio-system.svc", ClusterID: "Kubernetes",
 		Headers: map[string]string{"x-team": "blue"}, CertSigner: "clusterissuers.example.com/mesh",
 		TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint", Key: KeyKind{ECDSA: true},
@@ -139,7 +139,7 @@ func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 
 func runSource(t *testing.T, cfg SourceConfig) *Store {
 	t.Helper()
-	return runSourceWithStore(t, cfg, NewStore(StoreOptions{Root: cfg.Root}))
+	return runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir}))
 }
 
 func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
@@ -177,7 +177,7 @@ func TestCSRAndRotation(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		ca, root := s.ca, s.source.rootDir
 		ca.withLock(func() { ca.ttl = 3 * time.Second })
-		s.source.outputDir = resolveOutputDir(SourceConfig{Root: root, OutputDir: "out"})
+		s.source.outputDir = resolveOutputDir(SourceConfig{RootDir: root, OutputDir: "out"})
 		store := runUntilCleanup(t, s.source, s.store)
 		testutil.WaitFor(t, "first certificate", func() bool {
 			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
@@ -281,7 +281,7 @@ func TestFailedRenewalKeepsCertificate(t *testing.T) {
 func TestCSRRejectsInvalidResponses(t *testing.T) {
 	ca, cfg := startCA(t)
 	src := testutil.Must(newCSRSource(withDiscardLogger(cfg)))
-	store := NewStore(StoreOptions{Root: cfg.Root})
+	store := NewStore(StoreOptions{RootDir: cfg.RootDir})
 	defer store.Close()
 	other, _ := ca.ca.issue(t, leafSpec{uris: []string{waypointID}})
 	for _, tc := range []struct {
@@ -311,10 +311,10 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	t.Parallel()
 	ca, fromCA := startCA(t)
-	fromFiles := SourceConfig{Root: t.TempDir(), FileMounted: true}
+	fromFiles := SourceConfig{RootDir: t.TempDir(), FileMounted: true}
 	chain, key := ca.ca.issue(t, leafSpec{uris: []string{waypointID}})
 	for name, content := range map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.ca.pem} {
-		writeFile(t, content, fromFiles.Root, fileMountedDir, name)
+		writeFile(t, content, fromFiles.RootDir, fileMountedDir, name)
 	}
 	chain, key = ca.ca.issue(t, leafSpec{uris: []string{clientID}})
 	client := &tls.Config{
@@ -322,7 +322,7 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		InsecureSkipVerify: true,
 	}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
-		writeFile(t, ca.ca.issueCRL(t), cfg.Root, istiodCRLFile)
+		writeFile(t, ca.ca.issueCRL(t), cfg.RootDir, istiodCRLFile)
 		store := runSource(t, cfg)
 		testutil.WaitFor(t, name+": certificate", func() bool {
 			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
@@ -331,7 +331,7 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		_, _, err, _ := runHandshake(t, server.Config(), client)
 		wantError(t, err, "")
 		writeFile(t, ca.ca.issueCRL(t, testutil.Must(parseCertificates(chain))[0].SerialNumber),
-			cfg.Root, istiodCRLFile)
+			cfg.RootDir, istiodCRLFile)
 		testutil.WaitFor(t, name+": refusal of the revoked certificate", func() bool {
 			_, _, err, _ := runHandshake(t, server.Config(), client)
 			return err != nil && strings.Contains(err.Error(), "was revoked")
@@ -347,10 +347,10 @@ func withDiscardLogger(c SourceConfig) SourceConfig {
 func TestCSRVerifiesTheCA(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	store := NewStore(StoreOptions{Root: cfg.Root})
+	store := NewStore(StoreOptions{RootDir: cfg.RootDir})
 	defer store.Close()
 	impostor := newTestCA(t, "impostor", nil)
-	writeFile(t, impostor.pem, cfg.Root, istiodRootFile)
+	writeFile(t, impostor.pem, cfg.RootDir, istiodRootFile)
 	src := testutil.Must(newCSRSource(withDiscardLogger(cfg)))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
@@ -360,7 +360,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 		t.Error("the token went to an unverified server")
 	}
 	// The root file is read again for the next attempt.
-	writeFile(t, ca.ca.pem, cfg.Root, istiodRootFile)
+	writeFile(t, ca.ca.pem, cfg.RootDir, istiodRootFile)
 	_, err = src.renew(t.Context(), store)
 	wantError(t, err, "")
 
@@ -372,7 +372,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 }
 
 func TestRenewalDelay(t *testing.T) {
-	c := &csrSource{CSRConfig: CSRConfig{GraceRatio: 0.5, GraceJitter: 0.01}}
+	c := &csrSource{CSRConfig: CSRConfig{RenewalGraceRatio: 0.5, RenewalGraceJitter: 0.01}}
 	now := time.Now()
 	for range 1000 {
 		d := c.renewalDelay(now, now.Add(24*time.Hour))
@@ -393,7 +393,7 @@ func TestCSRKeyTypes(t *testing.T) {
 		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
 		csrPEM, keyPEM, err := newCSR(kind,
-			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{Root: ".", CSR: CSRConfig{
+			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{RootDir: ".", CSR: CSRConfig{
 				Address: "a:1", TrustDomain: "cluster.local", Namespace: "default",
 				ServiceAccount: "waypoint"}}))).spiffeID)
 		wantError(t, err, "")
@@ -432,7 +432,7 @@ func TestCSRKeyTypes(t *testing.T) {
 func TestSourceSelection(t *testing.T) {
 	base := func(t *testing.T) SourceConfig {
 		return SourceConfig{
-			Root: t.TempDir(), CSR: CSRConfig{
+			RootDir: t.TempDir(), CSR: CSRConfig{
 				Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
 			},
 		}
@@ -442,7 +442,7 @@ func TestSourceSelection(t *testing.T) {
 		t.Error(got)
 	}
 	for _, f := range []string{certChainFile, keyFile, rootCertFile} {
-		writeFile(t, []byte("x"), c.Root, credentialDir, f)
+		writeFile(t, []byte("x"), c.RootDir, credentialDir, f)
 	}
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, credentialDir) {
 		t.Error(got)
@@ -469,7 +469,7 @@ func TestSourceSelection(t *testing.T) {
 	// t.TempDir can exceed the maximum length of a socket path.
 	dir := testutil.Must(os.MkdirTemp("", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
-	c.Root = dir
+	c.RootDir = dir
 	if err := os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755); err != nil {
 		t.Fatal(err)
 	}

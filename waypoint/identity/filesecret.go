@@ -80,7 +80,7 @@ func (s *Store) loadFileSecret(e *secretEntry, paths []string) error {
 	if e.name == systemRootsName {
 		for _, p := range paths {
 			if pem, err := readSecretFile(s.rootDir, p); err == nil {
-				return s.setSecret(e.name, contentVersion(pem), newAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
+				return s.setSecret(e.name, contentVersion(pem), newTrustAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
 			}
 		}
 		return fmt.Errorf("no system CA bundle found in %s; add one to the image", strings.Join(paths, ", "))
@@ -90,7 +90,7 @@ func (s *Store) loadFileSecret(e *secretEntry, paths []string) error {
 		return err
 	}
 	if len(paths) == 1 {
-		return s.setSecret(e.name, contentVersion(certs), newAnchorSecret(e.name, certs, nil))
+		return s.setSecret(e.name, contentVersion(certs), newTrustAnchorSecret(e.name, certs, nil))
 	}
 	key, err := readSecretFile(s.rootDir, paths[1])
 	if err != nil {

@@ -37,7 +37,7 @@ func TestFileSecretErrors(t *testing.T) {
 		"file-root:large.pem":         "no PEM certificate",
 		"file-root:too-large.pem":     "4194305 bytes, but the limit for a certificate file is 4194304",
 	} {
-		s.Require(name)
+		s.RequireSecret(name)
 		wantError(t, s.SecretError(name), want)
 	}
 }
@@ -50,14 +50,14 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 		var log logBuffer
 		s := newPollingStore(t, t.TempDir(), &log)
 		const name = "file-root:ca.pem"
-		s.Require(name)
-		s.Require(name)
+		s.RequireSecret(name)
+		s.RequireSecret(name)
 		log.wantLines(t, "failed to read a secret…kept=false")
 		writeFile(t, newTestCA(t, "web", nil).pem, s.rootDir, "ca.pem")
-		advanceTime(resyncInterval)
+		advanceTime(fileResyncInterval)
 		log.wantLines(t)
 		writeFile(t, []byte("rubbish"), s.rootDir, "ca.pem")
-		advanceTime(resyncInterval)
+		advanceTime(fileResyncInterval)
 		log.wantLines(t, "failed to read a secret…kept=true")
 		wantRoots(t, s, name, "web")
 	})
@@ -104,7 +104,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			var log logBuffer
 			root := t.TempDir()
 			mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
-			s := runUntilCleanup(t, testutil.Must(NewSource(SourceConfig{Root: root, Log: log.logger()})),
+			s := runUntilCleanup(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.logger()})),
 				newPollingStore(t, root, &log))
 			synctest.Wait()
 			log.wantLines(t)
@@ -113,7 +113,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			if c.data != nil {
 				writeFile(t, c.data, root, fileMountedDir, c.file)
 			}
-			advanceTime(resyncInterval)
+			advanceTime(fileResyncInterval)
 			log.wantLines(t, "keeping the previous one…"+c.err)
 			wantRoots(t, s, TrustBundle, "mesh")
 			if first == "" || workloadSerial(s) != first {
@@ -129,11 +129,11 @@ func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPollingStore(t, t.TempDir(), &logBuffer{})
 		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "first", nil)))
-		ctx, cancel := context.WithTimeout(t.Context(), resyncInterval/2)
+		ctx, cancel := context.WithTimeout(t.Context(), fileResyncInterval/2)
 		defer cancel()
-		wantError(t, testutil.Must(NewSource(SourceConfig{Root: s.rootDir})).Run(ctx, s), "deadline exceeded")
+		wantError(t, testutil.Must(NewSource(SourceConfig{RootDir: s.rootDir})).Run(ctx, s), "deadline exceeded")
 		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "second", nil)))
-		advanceTime(resyncInterval)
+		advanceTime(fileResyncInterval)
 		wantRoots(t, s, TrustBundle, "first")
 	})
 }
@@ -167,7 +167,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 				writeFile(t, nil, root, c.obstacle)
 			}
 			s := NewStore(StoreOptions{})
-			wantError(t, newFileSource(SourceConfig{Root: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s),
+			wantError(t, newFileSource(SourceConfig{RootDir: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s),
 				c.err)
 			wantRoots(t, s, TrustBundle, "mesh")
 			for name, data := range files {
@@ -223,11 +223,11 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 		wantActive("at the start")
 		log.wantLines(t)
 		writeFile(t, []byte("rubbish"), s.rootDir, istiodCRLFile)
-		advanceTime(resyncInterval)
+		advanceTime(fileResyncInterval)
 		wantActive("after rubbish")
 		log.wantLines(t, "failed to apply the certificate revocation list…no PEM revocation list")
 		removeFile(t, s.rootDir, istiodCRLFile)
-		advanceTime(resyncInterval)
+		advanceTime(fileResyncInterval)
 		wantActive("without the file")
 		log.wantLines(t)
 	})

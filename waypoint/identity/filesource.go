@@ -10,16 +10,16 @@ import (
 // A fileSource is a [Source] that reads the certificate from mounted files.
 // Another process renews the files.
 type fileSource struct {
-	dir       string // absolute, or relative to the working directory
-	provides  credentialParts
-	log       *slog.Logger
-	outputDir string
-	rootDir   string
+	dir                 string // absolute, or relative to the working directory
+	providedCredentials credentialParts
+	log                 *slog.Logger
+	outputDir           string
+	rootDir             string
 }
 
 func newFileSource(c SourceConfig, dir string, p credentialParts) *fileSource {
 	return &fileSource{
-		dir: filepath.Join(c.Root, dir), provides: p, log: c.Log, outputDir: resolveOutputDir(c), rootDir: c.Root,
+		dir: filepath.Join(c.RootDir, dir), providedCredentials: p, log: c.Log, outputDir: resolveOutputDir(c), rootDir: c.RootDir,
 	}
 }
 
@@ -27,7 +27,7 @@ func resolveOutputDir(c SourceConfig) string {
 	if c.OutputDir == "" {
 		return ""
 	}
-	return resolvePath(c.Root, c.OutputDir)
+	return resolvePath(c.RootDir, c.OutputDir)
 }
 
 func (f *fileSource) String() string { return "files in " + f.dir }
@@ -63,7 +63,7 @@ func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, 
 func (f *fileSource) load(store *Store) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.provides.roots || name != rootCertFile && !f.provides.keyPair {
+		if name == rootCertFile && !f.providedCredentials.roots || name != rootCertFile && !f.providedCredentials.keyPair {
 			continue
 		}
 		var err error
@@ -71,17 +71,17 @@ func (f *fileSource) load(store *Store) error {
 			return err
 		}
 	}
-	if f.provides.keyPair {
+	if f.providedCredentials.keyPair {
 		if err := store.SetWorkloadCertificate(files[0], files[1]); err != nil {
 			return err
 		}
 	}
-	if f.provides.roots {
+	if f.providedCredentials.roots {
 		if err := store.SetAnchors(files[2]); err != nil {
 			return err
 		}
 	}
-	if f.outputDir == "" || f.provides != allCredentials {
+	if f.outputDir == "" || f.providedCredentials != allCredentials {
 		return nil
 	}
 	if err := writeCertificates(f.outputDir, files[0], files[1], files[2]); err != nil {

@@ -63,7 +63,7 @@ func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 			defer s.mu.Unlock()
 			s.attempts = append(s.attempts, caAttempt{time.Now(), latency, status.Code(err)})
 		}
-		s.source, s.store = testutil.Must(newCSRSource(cfg)), newPollingStore(t, cfg.Root, &s.log)
+		s.source, s.store = testutil.Must(newCSRSource(cfg)), newPollingStore(t, cfg.RootDir, &s.log)
 		s.source.dialOptions = options
 		test(t, s)
 	})
@@ -198,8 +198,8 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
-			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", GraceRatio: ratio,
-			GraceJitter: jitter,
+			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", RenewalGraceRatio: ratio,
+			RenewalGraceJitter: jitter,
 		}}))
 		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}
@@ -339,7 +339,7 @@ func TestCustomTokenFile(t *testing.T) {
 	ca, cfg := startCA(t)
 	ca.withLock(func() { ca.token = "another" })
 	cfg.CSR.TokenFile = "token"
-	writeFile(t, []byte("another"), cfg.Root, "token")
+	writeFile(t, []byte("another"), cfg.RootDir, "token")
 	_, err := testutil.Must(newCSRSource(withDiscardLogger(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
 	wantError(t, err, "")
 }

@@ -110,16 +110,16 @@ func compileSANMatcher(
 // name have, ignoring case. have may start with a whole-label wildcard (RFC
 // 9525, section 6.3). Envoy also accepts wildcards inside a label, such as
 // "w*.example.com". The RFC has withdrawn those, and they do not match here.
-func dnsNameMatch(want, have string) bool {
-	want, have = strings.ToLower(want), strings.ToLower(have)
-	if want == have {
+func dnsNameMatch(hostName, certName string) bool {
+	hostName, certName = strings.ToLower(hostName), strings.ToLower(certName)
+	if hostName == certName {
 		return true
 	}
-	rest, wildcard := strings.CutPrefix(have, "*.")
+	rest, wildcard := strings.CutPrefix(certName, "*.")
 	if !wildcard || rest == "" {
 		return false
 	}
-	label, tail, ok := strings.Cut(want, ".")
+	label, tail, ok := strings.Cut(hostName, ".")
 	return ok && label != "" && tail == rest
 }
 

@@ -202,7 +202,7 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 			fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without "+
 				"a directory", name, sdsSocketDir)
 	}
-	dir := filepath.Join(c.Root, sdsSocketDir)
+	dir := filepath.Join(c.RootDir, sdsSocketDir)
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {
 		return "", false, err
 	}

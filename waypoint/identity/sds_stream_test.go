@@ -226,7 +226,7 @@ func TestSDSSocketTimeout(t *testing.T) {
 				listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket)))
 			})
 			start := time.Now()
-			got := testutil.Must(NewSource(SourceConfig{Root: root, SDSTimeout: time.Second,
+			got := testutil.Must(NewSource(SourceConfig{RootDir: root, SDSTimeout: time.Second,
 				CSR: CSRConfig{
 					Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c",
 				}})).String()

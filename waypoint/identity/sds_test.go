@@ -177,10 +177,10 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	a := &fakeSPIREAgent{changed: make(chan struct{}), ackedVersions: map[string]string{}}
 	end := a.listen(t, socket)
 	source := testutil.Must(NewSource(SourceConfig{
-		Root: dir, Log: slog.New(slog.DiscardHandler),
+		RootDir: dir, Log: slog.New(slog.DiscardHandler),
 		Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"},
 	}))
-	store := NewStore(StoreOptions{Root: dir})
+	store := NewStore(StoreOptions{RootDir: dir})
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -230,7 +230,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 
 	// The roots of a trust domain are valid only for the identities of that
 	// domain.
-	v := testutil.Must((&verifierSource{rootDir: dir, entry: store.getOrCreateEntry(TrustBundle, true)}).load())
+	v := testutil.Must((&verifierSource{rootDir: dir, secretEntry: store.getOrCreateEntry(TrustBundle, true)}).load())
 	for _, c := range []struct {
 		by   *testCA
 		id   string

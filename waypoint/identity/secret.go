@@ -53,7 +53,7 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		redactCertificate(t.TlsCertificate)
 	case *tlsv3.Secret_ValidationContext:
 		s.validation = in.GetValidationContext()
-		var v *verifier
+		var v *peerVerifier
 		if v, err = newVerifier(root, "validation_context", s.validation); err == nil {
 			s.Anchors, s.skippedRoots = v.anchorCerts, v.skippedRoots
 		}
@@ -120,7 +120,7 @@ func newCertificateSecret(name string, chainPEM, keyPEM []byte) *tlsv3.Secret {
 	}}}
 }
 
-func newAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
+func newTrustAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
 	ctx := &tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(pem)}
 	if len(crl) > 0 {
 		ctx.Crl = inlineDataSource(crl)

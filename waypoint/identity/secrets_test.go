@@ -67,7 +67,7 @@ func TestSubscribersAreNotified(t *testing.T) {
 func TestSecretChangeDetection(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	now := time.Now()
-	s := NewStore(StoreOptions{Root: t.TempDir(), Now: func() time.Time { return now }})
+	s := NewStore(StoreOptions{RootDir: t.TempDir(), Now: func() time.Time { return now }})
 	wantNotified, _ := recordNotifications(t, s)
 	for _, c := range []struct {
 		what, version, more string
@@ -109,14 +109,14 @@ func TestSecretRemoval(t *testing.T) {
 
 	wantError(t, s.SetAnchors(ca.pem), "")
 	for _, name := range []string{"back again", "dropped", "kept"} {
-		wantError(t, s.SetXDSSecret(name, "1", newAnchorSecret(name, ca.pem, nil)), "")
+		wantError(t, s.SetXDSSecret(name, "1", newTrustAnchorSecret(name, ca.pem, nil)), "")
 	}
 	s.MarkXDSSecretRemoved("back again")
 	log.wantLines(t, `istiod removed a secret…secret="back again"`)
-	wantError(t, s.SetXDSSecret("back again", "2", newAnchorSecret("back again", ca.pem, nil)), "")
+	wantError(t, s.SetXDSSecret("back again", "2", newTrustAnchorSecret("back again", ca.pem, nil)), "")
 
 	wantNotified, _ := recordNotifications(t, s)
-	s.Retain([]string{"kept"})
+	s.RetainXDSSecrets([]string{"kept"})
 	wantNotified("back again", "dropped")
 	wantError(t, s.SecretError("back again"), "not received yet")
 	var listed []string
@@ -195,7 +195,7 @@ func TestTrustBundleComposition(t *testing.T) {
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := testutil.Must((&verifierSource{entry: s.getOrCreateEntry(TrustBundle, false)}).load())
+		v := testutil.Must((&verifierSource{secretEntry: s.getOrCreateEntry(TrustBundle, false)}).load())
 		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
 			time.Now(), nil, nil), want)
 	}

@@ -21,7 +21,7 @@ type StoreOptions struct {
 	// Root is the directory against which relative paths are resolved. The
 	// default is ".". In the container, that is "/", the working directory of
 	// Istio's image.
-	Root string
+	RootDir string
 	// Log receives messages about reloads and failures. If it is nil, they are
 	// discarded.
 	Log *slog.Logger
@@ -74,7 +74,7 @@ func NewStore(o StoreOptions) *Store {
 	}
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return &Store{
-		rootDir: cmp.Or(o.Root, "."), log: log, now: o.Now,
+		rootDir: cmp.Or(o.RootDir, "."), log: log, now: o.Now,
 		watcher:     newFileWatcher(cmp.Or(o.Debounce, 100*time.Millisecond), log),
 		entries:     map[string]*secretEntry{},
 		subscribers: map[*func(string)]bool{},
@@ -110,7 +110,7 @@ func (s *Store) entryLocked(name string) *secretEntry {
 // Require marks the named secret as required. The store then loads and watches
 // a file-based secret, and [Store.Secrets] lists the secret even before it
 // arrives. Compiling a TLS context marks all of its secrets as required.
-func (s *Store) Require(name string) { s.getOrCreateEntry(name, true) }
+func (s *Store) RequireSecret(name string) { s.getOrCreateEntry(name, true) }
 
 func (e *secretEntry) load() (*secret, error) {
 	if sec := e.current.Load(); sec != nil {
@@ -176,7 +176,7 @@ func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
 	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
-		s.announceVersion(sec)
+		s.announceSecretVersion(sec)
 	}
 	return err
 }
@@ -202,7 +202,7 @@ func (s *Store) MarkXDSSecretRemoved(name string) {
 // Retain discards all xDS secrets except those in names, which must list the
 // secrets that the configuration refers to. A discarded secret must be pushed
 // again before it can be used.
-func (s *Store) Retain(names []string) {
+func (s *Store) RetainXDSSecrets(names []string) {
 	for _, e := range s.sortedEntries() {
 		if !isLocalSecret(e.name) && !slices.Contains(names, e.name) && e.current.Swap(nil) != nil {
 			s.notify(e.name)
@@ -212,7 +212,7 @@ func (s *Store) Retain(names []string) {
 
 // announceVersion logs the skipped roots of the new version sec and notifies
 // subscribers. The caller must not hold s.mu.
-func (s *Store) announceVersion(sec *secret) {
+func (s *Store) announceSecretVersion(sec *secret) {
 	for _, c := range sec.skippedRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",
 			sec.Name, "reason", c)

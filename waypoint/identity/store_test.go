@@ -25,8 +25,8 @@ func TestXDSSecrets(t *testing.T) {
 		changes.Add(1)
 	})
 	defer cancel()
-	s.Require("kubernetes://ns/cred")
-	s.Require("invalid://backend")
+	s.RequireSecret("kubernetes://ns/cred")
+	s.RequireSecret("invalid://backend")
 	if s.Ready("kubernetes://ns/cred") || s.Ready("invalid://backend") || s.Ready("never-heard-of") {
 		t.Error("ready too early")
 	}
@@ -47,7 +47,7 @@ func TestXDSSecrets(t *testing.T) {
 	if !s.Ready("kubernetes://ns/cred") {
 		t.Error("a refused update took the good version away")
 	}
-	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newAnchorSecret(TrustBundle, ca.pem, nil)),
+	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newTrustAnchorSecret(TrustBundle, ca.pem, nil)),
 		"reserved for a local secret")
 	wantError(t, s.SetXDSSecret("x", "v1", &tlsv3.Secret{
 		Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}},
@@ -69,9 +69,9 @@ func TestXDSSecrets(t *testing.T) {
 	// A secret that istiod removes stays in use while the configuration refers
 	// to it.
 	s.MarkXDSSecretRemoved("kubernetes://ns/cred")
-	s.Retain([]string{"kubernetes://ns/cred"})
+	s.RetainXDSSecrets([]string{"kubernetes://ns/cred"})
 	wantError(t, s.SecretError("kubernetes://ns/cred"), "")
-	s.Retain(nil)
+	s.RetainXDSSecrets(nil)
 	wantError(t, s.SecretError("kubernetes://ns/cred"), "removed by the control plane")
 	if changes.Load() != 2 {
 		t.Error("the end was not told")
@@ -122,13 +122,13 @@ func TestTrustBundleMerges(t *testing.T) {
 func TestFileSecretsReload(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	dir := t.TempDir()
-	s := NewStore(StoreOptions{Root: dir, Debounce: 20 * time.Millisecond})
+	s := NewStore(StoreOptions{RootDir: dir, Debounce: 20 * time.Millisecond})
 	defer s.Close()
 	if err := os.MkdirAll(filepath.Join(dir, "tls"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	const name = "file-cert:tls/cert.pem~tls/key.pem"
-	s.Require(name)
+	s.RequireSecret(name)
 	wantError(t, s.SecretError(name), "no such file")
 	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	writeFile(t, chain, dir, "tls/cert.pem")
@@ -147,10 +147,10 @@ func TestFileSecretsReload(t *testing.T) {
 	writeFile(t, key2, dir, "tls/key.pem")
 	testutil.WaitFor(t, "files change", func() bool { return s.Secrets()[0].Version != first })
 
-	s.Require("file-root:tls/ca.pem")
+	s.RequireSecret("file-root:tls/ca.pem")
 	writeFile(t, ca.pem, dir, "tls/ca.pem")
 	testutil.WaitFor(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
-	s.Require("file-cert:only")
+	s.RequireSecret("file-cert:only")
 	wantError(t, s.SecretError("file-cert:only"), "invalid secret name: expected file-cert")
 }
 
@@ -163,7 +163,7 @@ func TestSystemRoots(t *testing.T) {
 	}
 	s := NewStore(StoreOptions{})
 	defer s.Close()
-	s.Require(systemRootsName)
+	s.RequireSecret(systemRootsName)
 	if s.Ready(systemRootsName) != present {
 		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present,
 			s.SecretError(systemRootsName))
@@ -196,7 +196,7 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	store := runSource(t, SourceConfig{Root: dir})
+	store := runSource(t, SourceConfig{RootDir: dir})
 	testutil.WaitFor(t, "mounted certificate", func() bool {
 		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
 	})
@@ -210,7 +210,7 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	writeFile(t, []byte("none"), s.rootDir, "ca.pem")
-	s.Require("file-root:ca.pem")
+	s.RequireSecret("file-root:ca.pem")
 	s.Close()
 	s.Close() // closing twice is allowed
 	<-s.watcher.done

@@ -144,7 +144,7 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 // newPollingStore returns a store for use in simulated time. It does not use
 // inotify, and reloads its files every resyncInterval.
 func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
-	s := NewStore(StoreOptions{Root: root, Log: log.logger()})
+	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
 	s.watcher.started = true
 	go s.watcher.run(nil)
 	t.Cleanup(s.Close)
@@ -252,7 +252,7 @@ func parseUpstreamContext(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 // ca.
 func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
 	t.Helper()
-	s := NewStore(StoreOptions{Root: t.TempDir()})
+	s := NewStore(StoreOptions{RootDir: t.TempDir()})
 	t.Cleanup(s.Close)
 	chain, key := ca.issue(t, leafSpec{uris: []string{id}})
 	if err := s.SetWorkloadCertificate(chain, key); err != nil {

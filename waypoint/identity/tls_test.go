@@ -239,7 +239,7 @@ func TestClientWithoutCertificateFails(t *testing.T) {
 
 func TestUpstreamSANVerification(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
-	s := NewStore(StoreOptions{Root: t.TempDir()})
+	s := NewStore(StoreOptions{RootDir: t.TempDir()})
 	defer s.Close()
 	writeFile(t, ca.pem, s.rootDir, "ca.pem")
 	chain, key := ca.issue(t, leafSpec{

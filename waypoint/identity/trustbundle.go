@@ -23,7 +23,7 @@ type trustBundleInputs struct {
 	// domainVersionParts holds the name and the roots of each trust domain. It
 	// is hashed into the bundle's version, to distinguish bundles that assign
 	// the same roots to different domains.
-	domainVersionParts [][]byte
+	domainVersionHashInputs [][]byte
 }
 
 // trustDomainRoots maps each trust domain to the roots that may sign its
@@ -50,7 +50,7 @@ func (s *Store) SetAnchors(pem []byte) error {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.anchors, t.domainRoots, t.domainVersionParts = string(pem), nil, nil
+		t.anchors, t.domainRoots, t.domainVersionHashInputs = string(pem), nil, nil
 	})
 }
 
@@ -78,7 +78,7 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 		named = append(named, []byte(name), roots[name])
 	}
 	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.anchors, t.domainRoots, t.domainVersionParts = string(all), pools, named
+		t.anchors, t.domainRoots, t.domainVersionHashInputs = string(all), pools, named
 	})
 }
 
@@ -124,7 +124,7 @@ func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	}
 	pem := joinPEM(roots)
 	sec, err := newSecret(s.rootDir, TrustBundle, contentVersion(append([][]byte{pem, t.crl},
-		t.domainVersionParts...)...), s.now(), newAnchorSecret(TrustBundle, pem, t.crl))
+		t.domainVersionHashInputs...)...), s.now(), newTrustAnchorSecret(TrustBundle, pem, t.crl))
 	changed := false
 	if err == nil {
 		s.trustInputs, sec.domainRoots = t, t.domainRoots
@@ -134,7 +134,7 @@ func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	}
 	s.mu.Unlock()
 	if changed {
-		s.announceVersion(sec)
+		s.announceSecretVersion(sec)
 	}
 	return err
 }

@@ -257,13 +257,13 @@ func TestInvalidCSRConfigIsRejected(t *testing.T) {
 		`invalid TRUST_DOMAIN ""`:               func(c *CSRConfig) { c.TrustDomain = "" },
 		`invalid POD_NAMESPACE "a/b"`:           func(c *CSRConfig) { c.Namespace = "a/b" },
 		`invalid SERVICE_ACCOUNT "a\n"`:         func(c *CSRConfig) { c.ServiceAccount = "a\n" },
-		"invalid SECRET_GRACE_PERIOD_RATIO 1.5": func(c *CSRConfig) { c.GraceRatio = 1.5 },
-		"invalid SECRET_GRACE_PERIOD_RATIO -1":  func(c *CSRConfig) { c.GraceRatio = -1 },
+		"invalid SECRET_GRACE_PERIOD_RATIO 1.5": func(c *CSRConfig) { c.RenewalGraceRatio = 1.5 },
+		"invalid SECRET_GRACE_PERIOD_RATIO -1":  func(c *CSRConfig) { c.RenewalGraceRatio = -1 },
 		"invalid WORKLOAD_RSA_KEY_SIZE 9000":    func(c *CSRConfig) { c.Key.RSABits = 9000 },
 	} {
 		c := good
 		change(&c)
-		_, got := NewSource(SourceConfig{Root: t.TempDir(), CSR: c})
+		_, got := NewSource(SourceConfig{RootDir: t.TempDir(), CSR: c})
 		wantError(t, got, err)
 	}
 }
@@ -315,7 +315,7 @@ func TestCATransportCredentials(t *testing.T) {
 			}
 			c.config.TrustDomain, c.config.Namespace, c.config.ServiceAccount = "a", "b", "c"
 			got, err := testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{
-				Root: root, CSR: c.config,
+				RootDir: root, CSR: c.config,
 			}))).transportCredentials()
 			wantError(t, err, c.err)
 			if err != nil {
@@ -333,7 +333,7 @@ func TestCATransportCredentials(t *testing.T) {
 // time, so that it cannot be mistaken for an expired one.
 func TestMissingSecretHasNoExpiry(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
-	s.Require("kubernetes://a")
+	s.RequireSecret("kubernetes://a")
 	for name, want := range map[string]bool{
 		"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false,
 	} {

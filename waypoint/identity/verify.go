@@ -41,7 +41,7 @@ func (e *VerifyError) Unwrap() error { return e.Err }
 
 // A verifier is a compiled Envoy CertificateValidationContext. It is immutable
 // except for its cache of verified chains.
-type verifier struct {
+type peerVerifier struct {
 	// anchors is nil if the context has no trusted CA. The chain is then not
 	// verified.
 	anchors      *x509.CertPool
@@ -62,15 +62,15 @@ type verifier struct {
 // newVerifier compiles the validation context ctx. Relative file names are
 // resolved against root. path is the location of ctx within its message, for
 // use in errors.
-func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*verifier, error) {
-	v := &verifier{maxDepth: -1, crlLeafOnly: ctx.GetOnlyVerifyLeafCertCrl()}
+func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*peerVerifier, error) {
+	v := &peerVerifier{maxDepth: -1, crlLeafOnly: ctx.GetOnlyVerifyLeafCertCrl()}
 	if err := v.setAnchors(root, path, ctx); err != nil {
 		return nil, err
 	}
 	if err := v.setSANMatchers(path, ctx); err != nil {
 		return nil, err
 	}
-	if err := v.setPins(path, ctx); err != nil {
+	if err := v.setCertificatePins(path, ctx); err != nil {
 		return nil, err
 	}
 	if len(v.sanMatchers) > 0 && v.anchors == nil {
@@ -95,7 +95,7 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 	return v, nil
 }
 
-func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidationContext) error {
+func (v *peerVerifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidationContext) error {
 	pem, err := readDataSource(root, ctx.GetTrustedCa())
 	if err != nil {
 		return fieldErrorf(path+".trusted_ca", "%v", err)
@@ -117,7 +117,7 @@ func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidatio
 
 // setSANMatchers compiles the subject alternative name matchers of ctx and adds
 // them to v.
-func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationContext) error {
+func (v *peerVerifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, m := range ctx.GetMatchTypedSubjectAltNames() {
 		s, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", path, i), m)
 		if err != nil {
@@ -141,7 +141,7 @@ func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationC
 // setPins parses the certificate pins of ctx. verify_certificate_hash holds
 // hexadecimal SHA-256 hashes of certificates, optionally with colons.
 // verify_certificate_spki holds base64 SHA-256 hashes of public keys.
-func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext) error {
+func (v *peerVerifier) setCertificatePins(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, h := range ctx.GetVerifyCertificateHash() {
 		raw, err := hex.DecodeString(strings.ReplaceAll(h, ":", ""))
 		if err != nil || len(raw) != sha256.Size {
@@ -162,7 +162,7 @@ func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext)
 
 // hasChecks reports whether v has a trusted CA or a pin. Without either, Envoy
 // accepts every certificate.
-func (v *verifier) hasChecks() bool {
+func (v *peerVerifier) hasCAOrPin() bool {
 	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
 }
 
@@ -178,7 +178,7 @@ func (v *verifier) hasChecks() bool {
 // If hosts is not empty, the leaf must be valid for one of those hosts, and the
 // context's SAN matchers are ignored. If extraHosts is not empty, the leaf must
 // also be valid for one of those.
-func (v *verifier) verifyPeer(
+func (v *peerVerifier) verifyPeer(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string,
 ) error {
 	leaf := chain[0]
@@ -207,7 +207,7 @@ func (v *verifier) verifyPeer(
 	return nil
 }
 
-func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
+func (v *peerVerifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	var key chainKey
 	if len(v.crls) == 0 {
 		if key = newChainKey(chain, usage); v.chainCache.isVerified(key, now) {
@@ -223,7 +223,7 @@ func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage,
 
 // findValidPath returns a path from the leaf of chain to a trust anchor that
 // satisfies the key usage, the depth limit and the revocation lists.
-func (v *verifier) findValidPath(
+func (v *peerVerifier) findValidPath(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time,
 ) ([]*x509.Certificate, error) {
 	roots := v.anchors
@@ -241,14 +241,14 @@ func (v *verifier) findValidPath(
 	// Cross-signed roots can produce several paths. One acceptable path is
 	// enough.
 	for _, path := range found {
-		if err = v.checkPath(path, now); err == nil {
+		if err = v.checkCertPath(path, now); err == nil {
 			return path, nil
 		}
 	}
 	return nil, err
 }
 
-func (v *verifier) checkPath(path []*x509.Certificate, now time.Time) error {
+func (v *peerVerifier) checkCertPath(path []*x509.Certificate, now time.Time) error {
 	if inter := len(path) - 2; v.maxDepth >= 0 && inter > v.maxDepth {
 		return fmt.Errorf("chain has %d intermediates, max_verify_depth is %d", inter, v.maxDepth)
 	}
@@ -276,7 +276,7 @@ func (v *verifier) checkPath(path []*x509.Certificate, now time.Time) error {
 	return nil
 }
 
-func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) error {
+func (v *peerVerifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) error {
 	checked := false
 	err := fmt.Errorf("no revocation list for issuer %q", issuer.Subject)
 	for _, l := range v.crls {
@@ -308,7 +308,7 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 	return err
 }
 
-func (v *verifier) formatSANMatchers() string {
+func (v *peerVerifier) formatSANMatchers() string {
 	out := make([]string, len(v.sanMatchers))
 	for i, m := range v.sanMatchers {
 		out[i] = m.description

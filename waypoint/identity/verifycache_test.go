@@ -23,14 +23,14 @@ func TestVerifyCache(t *testing.T) {
 		pem, _ := inter.issue(t, l)
 		return append(testutil.Must(parseCertificates(pem)), inter.cert)
 	}
-	verifierFor := func(ca *testCA, edit func(*tlsv3.CertificateValidationContext)) *verifier {
+	verifierFor := func(ca *testCA, edit func(*tlsv3.CertificateValidationContext)) *peerVerifier {
 		ctx := &tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(ca.pem)}
 		if edit != nil {
 			edit(ctx)
 		}
 		return testutil.Must(newVerifier(".", "v", ctx))
 	}
-	remembered := func(v *verifier) int { return len(v.chainCache.chains) }
+	remembered := func(v *peerVerifier) int { return len(v.chainCache.chains) }
 	const client, server = x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
 
 	chain := issue(leafSpec{

@@ -23,13 +23,13 @@ import (
 
 // A Rewriter is a compiled local_reply_config. It is safe for concurrent use.
 type Rewriter struct {
-	mappers       []mapper
+	mappers       []responseMapper
 	defaultFormat *bodyFormat
 }
 
 // A mapper rewrites the local replies that match its access log filter. Only
 // the first matching mapper applies.
-type mapper struct {
+type responseMapper struct {
 	matches func(*telemetry.Record) bool
 	status  int         // 0 keeps the status
 	body    *string     // nil keeps the body
@@ -39,7 +39,7 @@ type mapper struct {
 
 // A bodyFormat renders the body of a local reply from a request's record.
 type bodyFormat struct {
-	line        format.Line
+	template    format.Line
 	contentType string
 }
 
@@ -57,7 +57,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, e
 	}
 	for i, m := range c.GetMappers() {
 		fieldPath := fmt.Sprintf("mappers[%d]", i)
-		compiledMapper := mapper{status: int(m.GetStatusCode().GetValue())}
+		compiledMapper := responseMapper{status: int(m.GetStatusCode().GetValue())}
 		var filterNotes []string
 		if compiledMapper.matches, filterNotes, err = accesslog.CompileFilter(m.GetFilter(), o.Format.CEL); err != nil {
 			return nil, nil, fmt.Errorf("%s.filter: %w", fieldPath, err)
@@ -90,7 +90,7 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 		return nil, nil //nolint:nilnil // the body is not formatted
 	}
 	line, err := format.FromProto(f, o.Format)
-	p := &bodyFormat{line: line, contentType: f.GetContentType()}
+	p := &bodyFormat{template: line, contentType: f.GetContentType()}
 	if p.contentType == "" {
 		p.contentType = "text/plain"
 		if f.GetJsonFormat() != nil {
@@ -109,7 +109,7 @@ func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
 	defer func() { rec.ResponseCode, rec.ResponseHeaders, rec.LocalReplyBody = status, headers, "" }()
 	use, text, oldType := p.defaultFormat, body, h.Fields.Value(header.ContentType)
-	if i := slices.IndexFunc(p.mappers, func(m mapper) bool { return m.matches(rec) }); i >= 0 {
+	if i := slices.IndexFunc(p.mappers, func(m responseMapper) bool { return m.matches(rec) }); i >= 0 {
 		m := &p.mappers[i]
 		m.headers.Apply(h, rec) // the headers see the original status
 		if m.status != 0 {
@@ -123,7 +123,7 @@ func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	contentType := "text/plain"
 	if use != nil {
 		rec.LocalReplyBody = text
-		text, contentType = string(use.line.Append(nil, rec)), use.contentType
+		text, contentType = string(use.template.Append(nil, rec)), use.contentType
 	}
 	// The original content type does not apply to a changed body, but one that
 	// the mapper has set does.

@@ -19,7 +19,7 @@ type FairShare struct {
 	// the time of the count. Their requests are rejected without taking mu, so
 	// that a thousand of them do not contend for it. Each count creates a new
 	// map, which is never modified.
-	overShare atomic.Pointer[map[netip.AddrPort]time.Time]
+	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
 
 	mu        sync.Mutex
 	countedAt time.Time
@@ -44,13 +44,13 @@ type Connection struct {
 // connLoad holds the number of busy and stalled tunnels on one connection.
 type connLoad struct {
 	Connection
-	client           *clientLoad
-	streams, stalled int
+	client                      *clientLoad
+	busyStreams, stalledStreams int
 }
 
 type clientLoad struct {
-	streams int
-	conns   []*connLoad
+	busyStreams int
+	conns       []*connLoad
 }
 
 // NewFairShare returns a FairShare that calls connections to list the currently
@@ -61,7 +61,7 @@ func NewFairShare(connections func() []Connection) *FairShare {
 
 // recountInterval is how long a count of tunnels stays valid. It is also how
 // long a client must have read nothing for its tunnel to be considered stalled.
-const recountInterval = 250 * time.Millisecond
+const tunnelRecountInterval = 250 * time.Millisecond
 
 // recountLocked counts the busy tunnels of all connections and clients, and
 // rebuilds s.overShare. The caller must hold s.mu.
@@ -69,19 +69,19 @@ func (s *FairShare) recountLocked() {
 	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
 		l := s.addConnLocked(c)
-		l.streams, l.stalled = c.Tunnels.BusyStreams()
-		l.client.streams += l.streams
+		l.busyStreams, l.stalledStreams = c.Tunnels.BusyStreams()
+		l.client.busyStreams += l.busyStreams
 	}
 	s.countedAt = time.Now()
 	overShare := map[netip.AddrPort]time.Time{}
-	if busiest, from := s.busiestLocked(); busiest != nil && from.stalled == 0 {
+	if busiest, victim := s.busiestClientLocked(); busiest != nil && victim.stalledStreams == 0 {
 		for a := range s.conns {
-			if !s.isBelowFairShareLocked(a, busiest, from) {
+			if !s.isBelowFairShareLocked(a, busiest, victim) {
 				overShare[a] = s.countedAt
 			}
 		}
 	}
-	s.overShare.Store(&overShare)
+	s.connsOverFairShare.Store(&overShare)
 }
 
 // addConnLocked starts tracking c under its client. The caller must hold s.mu.
@@ -111,8 +111,8 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 			return
 		}
 	}
-	l.streams++
-	l.client.streams++
+	l.busyStreams++
+	l.client.busyStreams++
 }
 
 // isBelowFairShareLocked reports whether the connection with the remote address
@@ -120,11 +120,11 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 // allowed if its client has fewer than half as many busy tunnels as busiest. If
 // both connections belong to the same client, the connections are compared
 // instead. The caller must hold s.mu.
-func (s *FairShare) isBelowFairShareLocked(to netip.AddrPort, busiest *clientLoad, from *connLoad) bool {
-	mine, theirs := 0, from.streams
-	if l := s.conns[to]; l != nil { // otherwise it has just connected
-		if mine = l.streams; l.client != busiest {
-			mine, theirs = l.client.streams, busiest.streams
+func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
+	mine, theirs := 0, victim.busyStreams
+	if l := s.conns[requester]; l != nil { // otherwise it has just connected
+		if mine = l.busyStreams; l.client != busiest {
+			mine, theirs = l.client.busyStreams, busiest.busyStreams
 		}
 	}
 	return 2*mine < theirs
@@ -135,13 +135,13 @@ func (s *FairShare) isBelowFairShareLocked(to netip.AddrPort, busiest *clientLoa
 // resets a stalled tunnel if that client has one. Otherwise, it evicts only
 // from a client or connection with more than twice as many busy tunnels as the
 // requester.
-func (s *FairShare) EvictFor(to netip.AddrPort) bool {
+func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
-	if overShare := s.overShare.Load(); overShare != nil {
-		at, isOverShare = (*overShare)[to]
+	if overShare := s.connsOverFairShare.Load(); overShare != nil {
+		at, isOverShare = (*overShare)[requester]
 	}
-	if isOverShare && time.Since(at) < recountInterval {
+	if isOverShare && time.Since(at) < tunnelRecountInterval {
 		return false
 	}
 	if !s.mu.TryLock() {
@@ -151,16 +151,16 @@ func (s *FairShare) EvictFor(to netip.AddrPort) bool {
 		s.mu.Lock()
 	}
 	defer s.mu.Unlock()
-	if time.Since(s.countedAt) > recountInterval {
+	if time.Since(s.countedAt) > tunnelRecountInterval {
 		s.recountLocked()
 	}
 	for {
-		busiest, from := s.busiestLocked()
-		if busiest == nil || from.stalled == 0 && !s.isBelowFairShareLocked(to, busiest, from) {
+		busiest, victim := s.busiestClientLocked()
+		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requester, busiest, victim) {
 			return false
 		}
-		if s.evictOneLocked(from) {
-			s.addStreamLocked(to)
+		if s.evictOneLocked(victim) {
+			s.addStreamLocked(requester)
 			return true
 		}
 	}
@@ -168,18 +168,18 @@ func (s *FairShare) EvictFor(to netip.AddrPort) bool {
 
 // shed resets up to n tunnels, each from the client that is busiest at that
 // point.
-func (s *FairShare) shed(n int64) {
+func (s *FairShare) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.countedAt) > recountInterval {
+	if time.Since(s.countedAt) > tunnelRecountInterval {
 		s.recountLocked()
 	}
 	for n > 0 {
-		busiest, from := s.busiestLocked()
+		busiest, victim := s.busiestClientLocked()
 		if busiest == nil {
 			return
 		}
-		if s.evictOneLocked(from) {
+		if s.evictOneLocked(victim) {
 			n--
 		}
 	}
@@ -189,34 +189,34 @@ func (s *FairShare) shed(n int64) {
 // connection from which to evict one, which is the client's connection with the
 // most stalled tunnels. It returns nil if no tunnel is busy. The caller must
 // hold s.mu.
-func (s *FairShare) busiestLocked() (busiest *clientLoad, from *connLoad) {
+func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad) {
 	for _, c := range s.clients {
-		if busiest == nil || c.streams > busiest.streams {
+		if busiest == nil || c.busyStreams > busiest.busyStreams {
 			busiest = c
 		}
 	}
-	if busiest == nil || busiest.streams == 0 {
+	if busiest == nil || busiest.busyStreams == 0 {
 		return nil, nil
 	}
 	for _, l := range busiest.conns {
-		if from == nil || l.stalled > from.stalled || l.stalled == from.stalled && l.streams > from.streams {
-			from = l
+		if victim == nil || l.stalledStreams > victim.stalledStreams || l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams {
+			victim = l
 		}
 	}
-	return busiest, from
+	return busiest, victim
 }
 
 // evictOneLocked resets one tunnel of the connection from. It returns false if
 // the connection no longer has a busy tunnel. The caller must hold s.mu.
-func (s *FairShare) evictOneLocked(from *connLoad) bool {
-	if !from.Tunnels.ShedStream() {
-		from.client.streams -= from.streams
-		from.streams, from.stalled = 0, 0
+func (s *FairShare) evictOneLocked(victim *connLoad) bool {
+	if !victim.Tunnels.ShedStream() {
+		victim.client.busyStreams -= victim.busyStreams
+		victim.busyStreams, victim.stalledStreams = 0, 0
 		return false
 	}
-	from.streams--
-	from.stalled = max(from.stalled-1, 0)
-	from.client.streams--
+	victim.busyStreams--
+	victim.stalledStreams = max(victim.stalledStreams-1, 0)
+	victim.client.busyStreams--
 	s.Evicted.Add(1)
 	return true
 }

@@ -24,8 +24,8 @@ type Reclaimer struct {
 	releaseScheduled    bool
 	configLoaded        bool // a configuration has been loaded before
 
-	heavyUpdates int  // excludes the first configuration
-	gcScheduled  bool // a collection after an update is pending
+	largeConfigUpdates int  // excludes the first configuration
+	gcScheduled        bool // a collection after an update is pending
 }
 
 const (
@@ -51,12 +51,12 @@ const (
 	// collectDelay is the delay before the collection that follows a heavy
 	// update. It is shorter than the time between most pushes, and long enough
 	// for requests that were waiting for the push to proceed.
-	collectDelay = 200 * time.Millisecond
+	postUpdateGCDelay = 200 * time.Millisecond
 )
 
 // RecordParked records that n tunnels have released their goroutines or have
 // closed. Once enough have done so, it schedules a release of memory.
-func (g *Reclaimer) RecordParked(n int) {
+func (g *Reclaimer) RecordParkedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.parkedTunnels += n; g.parkedTunnels >= parkedTunnelThreshold {
@@ -68,13 +68,13 @@ func (g *Reclaimer) RecordParked(n int) {
 // compile time, and bytes is the size of the received resources. A heavy update
 // schedules a collection. The first configuration always schedules a release of
 // memory, because the process has just started.
-func (g *Reclaimer) RecordConfigLoad(took time.Duration, bytes int64) {
+func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.configLoaded {
 		g.configLoaded = true
 		g.scheduleReleaseLocked()
-	} else if took >= heavyCompileTime || bytes >= heavyUpdateBytes {
+	} else if compileTime >= heavyCompileTime || bytes >= heavyUpdateBytes {
 		g.scheduleCollectLocked()
 	}
 }
@@ -87,19 +87,19 @@ func (g *Reclaimer) RecordConfigLoad(took time.Duration, bytes int64) {
 func (g *Reclaimer) scheduleCollectLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true
-		time.AfterFunc(collectDelay, func() {
+		time.AfterFunc(postUpdateGCDelay, func() {
 			runtime.GC()
 			g.mu.Lock()
 			g.gcScheduled = false
 			g.mu.Unlock()
 		})
 	}
-	g.heavyUpdates++
-	n := g.heavyUpdates
+	g.largeConfigUpdates++
+	n := g.largeConfigUpdates
 	time.AfterFunc(maxReleaseDelay, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.heavyUpdates == n {
+		if g.largeConfigUpdates == n {
 			g.scheduleReleaseLocked()
 		}
 	})

@@ -61,8 +61,8 @@ type Monitor struct {
 	maxLiveBytes int64 // liveFraction of the limit
 
 	mu              sync.Mutex
-	kinds           []*WorkKind
-	samples         []metrics.Sample
+	workKinds       []*WorkKind
+	runtimeMetrics  []metrics.Sample
 	lastGCAt        time.Time
 	lastGCDuration  time.Duration // of the last forced collection
 	collecting      bool          // a forced collection is running
@@ -83,7 +83,7 @@ const (
 	// less room for garbage, the collector would run continuously. If more
 	// memory is live anyway, the collector's limit is raised to the full memory
 	// limit.
-	liveFraction = 0.72
+	maxLiveMemoryFraction = 0.72
 	// guaranteedWorkBytes determines the minimum concurrency. Up to Limit /
 	// guaranteedWorkBytes units of work are never rejected or shed, regardless
 	// of other memory use.
@@ -98,12 +98,12 @@ type WorkKind struct {
 	bytesPerUnit int64
 	// olderSample and newerSample are values of inFlight taken at least
 	// rampUpTime apart. sampledAt is the time of newerSample.
-	olderSample, newerSample int64
-	sampledAt                time.Time
-	maxInFlight              atomic.Int64 // the most that fits in memory
+	olderInFlight, newerInFlight int64
+	sampledAt                    time.Time
+	maxInFlight                  atomic.Int64 // the most that fits in memory
 	// remeasureAt is the in-flight count, halfway to maxInFlight, at which
 	// memory is measured again. It is guarded by the Monitor's lock.
-	remeasureAt int64
+	remeasureThreshold int64
 	// fastPathLimit is the in-flight count up to which work is admitted without
 	// measuring memory or calling Options.OnWorkChange.
 	fastPathLimit atomic.Int64
@@ -111,7 +111,7 @@ type WorkKind struct {
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * liveFraction), samples: []metrics.Sample{
+	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * maxLiveMemoryFraction), runtimeMetrics: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 		{Name: "/memory/classes/os-stacks:bytes"},
 		{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
@@ -129,25 +129,25 @@ func NewMonitor(o Options) *Monitor {
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.opts.Limit, m.maxLiveBytes = limit, int64(float64(limit)*liveFraction)
+	m.opts.Limit, m.maxLiveBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
 	m.measureLocked()
 }
 
 // AddWorkKind registers a kind of work of which each unit uses at most cost
 // bytes. inFlight is the number of units in flight, which the caller maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
-	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureAt: math.MaxInt64}
+	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureThreshold: math.MaxInt64}
 	k.maxInFlight.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.kinds = append(m.kinds, k)
+	m.workKinds = append(m.workKinds, k)
 	m.measureLocked()
 	return k
 }
 
 // Watch makes the Monitor measure memory after each garbage collection, until
 // Close is called.
-func (m *Monitor) Watch() {
+func (m *Monitor) MeasureAfterEachGC() {
 	if m.closed.Load() {
 		return
 	}
@@ -156,7 +156,7 @@ func (m *Monitor) Watch() {
 			m.measureLocked()
 			m.mu.Unlock()
 		}
-		m.Watch()
+		m.MeasureAfterEachGC()
 	}, m)
 }
 
@@ -169,26 +169,26 @@ func (m *Monitor) Close() { m.closed.Store(true) }
 // m.mu.
 func (m *Monitor) measureLocked() {
 	if m.opts.Limit > 0 {
-		metrics.Read(m.samples)
+		metrics.Read(m.runtimeMetrics)
 		live, rampingUp, work := int64(0), int64(0), int64(0)
-		for _, s := range m.samples {
+		for _, s := range m.runtimeMetrics {
 			live += int64(s.Value.Uint64()) // a memory size fits in int64
 		}
-		for _, k := range m.kinds {
+		for _, k := range m.workKinds {
 			inFlight := k.inFlight.Load()
 			work += inFlight
 			rampingUp += k.recentlyStarted(inFlight) * k.bytesPerUnit
 		}
-		for _, k := range m.kinds {
+		for _, k := range m.workKinds {
 			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerUnit
 			k.maxInFlight.Store(max(inFlight+more, m.opts.Limit/guaranteedWorkBytes))
-			if k.remeasureAt = math.MaxInt64; more >= minRemeasureHeadroom {
-				k.remeasureAt = inFlight + more/2
+			if k.remeasureThreshold = math.MaxInt64; more >= minRemeasureHeadroom {
+				k.remeasureThreshold = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
-		if over := live - m.maxLiveBytes; over > 0 {
-			m.shedLocked(over, work)
+		if excessBytes := live - m.maxLiveBytes; excessBytes > 0 {
+			m.shedLocked(excessBytes, work)
 		}
 	}
 	m.notifyWorkLocked()
@@ -202,16 +202,16 @@ const minRemeasureHeadroom = 64
 
 // rampUpTime is how long new work may take to reach its full memory use. Until
 // then, its maximum cost is counted in addition to the measured live memory.
-const rampUpTime = time.Second
+const memoryRampUpTime = time.Second
 
 // recentlyStarted estimates how many of the inFlight units started so recently
 // that they may not have reached their full memory use. The caller must hold
 // the Monitor's lock.
 func (k *WorkKind) recentlyStarted(inFlight int64) int64 {
-	if now := time.Now(); now.Sub(k.sampledAt) >= rampUpTime {
-		k.olderSample, k.newerSample, k.sampledAt = k.newerSample, inFlight, now
+	if now := time.Now(); now.Sub(k.sampledAt) >= memoryRampUpTime {
+		k.olderInFlight, k.newerInFlight, k.sampledAt = k.newerInFlight, inFlight, now
 	}
-	return max(inFlight-k.olderSample, 0)
+	return max(inFlight-k.olderInFlight, 0)
 }
 
 // updateGCLimit sets the garbage collector's memory limit according to live,
@@ -233,19 +233,19 @@ func (m *Monitor) updateGCLimit(live int64) {
 // shedLocked starts resetting tunnels because live memory exceeds the maximum
 // by over bytes. work is the total amount of in-flight work. The caller must
 // hold m.mu.
-func (m *Monitor) shedLocked(over, work int64) {
+func (m *Monitor) shedLocked(excessBytes, work int64) {
 	if work == 0 { // m.kinds may still be empty
 		return
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
-	n := min(over/m.kinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes)
+	n := min(excessBytes/m.workKinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes)
 	if n <= 0 || m.shedding || m.opts.FairShare == nil {
 		return
 	}
 	m.shedding = true
 	go func() {
-		m.opts.FairShare.shed(n)
+		m.opts.FairShare.shedTunnels(n)
 		m.mu.Lock()
 		m.shedding = false
 		m.mu.Unlock()
@@ -260,12 +260,12 @@ const workRecheckInterval = time.Second
 // and updates the fast path limit of each kind. The caller must hold m.mu.
 func (m *Monitor) notifyWorkLocked() {
 	work := int64(0)
-	for _, k := range m.kinds {
+	for _, k := range m.workKinds {
 		work += k.inFlight.Load()
 	}
 	upTo, usual := m.opts.OnWorkChange(work)
-	for _, k := range m.kinds {
-		k.fastPathLimit.Store(min(k.maxInFlight.Load(), k.remeasureAt, k.inFlight.Load()+upTo-work))
+	for _, k := range m.workKinds {
+		k.fastPathLimit.Store(min(k.maxInFlight.Load(), k.remeasureThreshold, k.inFlight.Load()+upTo-work))
 	}
 	if !usual && !m.notifyScheduled {
 		m.notifyScheduled = true
@@ -296,7 +296,7 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlight.Load() > k.remeasureAt {
+			if k.inFlight.Load() > k.remeasureThreshold {
 				m.measureLocked()
 			} else {
 				m.notifyWorkLocked()
@@ -305,7 +305,7 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 		}
 		return true
 	}
-	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictFor(client)
+	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictTunnelFor(client)
 }
 
 // fitsInMemory reports whether the in-flight work of this kind is within its

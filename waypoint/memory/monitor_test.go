@@ -44,7 +44,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 		return n
 	}
 	bytes := float64(limit)
-	most := int64(liveFraction*bytes) / (32 << 10)
+	most := int64(maxLiveMemoryFraction*bytes) / (32 << 10)
 	if n := begin(); n < most*8/10 || n > most {
 		t.Errorf("%d of 32 KiB each may begin in an empty process; wanted some %d", n, most)
 	}
@@ -66,7 +66,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(limit / guaranteedWorkBytes)
 	runtime.KeepAlive(held)
 	others = 10
-	time.Sleep(recountInterval)
+	time.Sleep(tunnelRecountInterval)
 	if !k.Admit(inFlight.Add(1), testClientAddr) {
 		t.Error("one that others had to make room for is refused")
 	}

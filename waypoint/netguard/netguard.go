@@ -7,7 +7,7 @@ import "net/netip"
 // IsMetadata reports whether a could belong to a cloud provider's metadata
 // service, which hands out the node's credentials. That includes all link-local
 // addresses.
-func IsMetadata(a netip.Addr) bool {
+func IsCloudMetadataAddr(a netip.Addr) bool {
 	a = a.Unmap().WithZone("")
 	switch a.String() {
 	case "100.100.100.200", // Alibaba Cloud

@@ -23,7 +23,7 @@ type CertificateMonitor struct {
 
 // warnLifetimeDivisor determines when a missing renewal is first reported,
 // which is when 1/warnLifetimeDivisor of the certificate's lifetime remains.
-const warnLifetimeDivisor = 4
+const renewalWarningDivisor = 4
 
 // unreadyBeforeExpiry is how long before its certificate expires a pod reports
 // that it is not ready. Kubernetes takes a minute to notice, because Istio's
@@ -33,7 +33,7 @@ const unreadyBeforeExpiry = 75 * time.Second
 
 // maxBackdating is how far a CA may backdate a certificate to tolerate clock
 // skew. istiod backdates by two minutes.
-const maxBackdating = 2*time.Minute + 10*time.Second
+const maxCertBackdating = 2*time.Minute + 10*time.Second
 
 // A validityPeriod is the period during which a certificate is valid.
 type validityPeriod struct{ notBefore, notAfter time.Time }
@@ -57,7 +57,7 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 	}
 	if len(secret.Chain) > 0 {
 		v = &validityPeriod{secret.Chain[0].NotBefore, secret.Chain[0].NotAfter}
-		if received := secret.LastUpdated; received.After(v.notBefore) && received.Sub(v.notBefore) <= maxBackdating {
+		if received := secret.LastUpdated; received.After(v.notBefore) && received.Sub(v.notBefore) <= maxCertBackdating {
 			v.notBefore = received
 		}
 	}
@@ -92,7 +92,7 @@ func (c *CertificateMonitor) Problems() []Problem {
 		return []Problem{p}
 	}
 	expiry := v.notAfter.Format(time.RFC3339)
-	switch begin := v.notAfter.Add(-v.lifetime() / warnLifetimeDivisor); {
+	switch begin := v.notAfter.Add(-v.lifetime() / renewalWarningDivisor); {
 	case now.After(v.notAfter):
 		p.Reason, p.Serves, p.Since = "the workload certificate expired at "+expiry+
 			" and has not been renewed; clients reject it", ServesNone, v.notAfter

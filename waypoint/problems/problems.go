@@ -40,7 +40,7 @@ var AllKinds = []Kind{
 	ConfigStale, ConfigPartlySupported,
 }
 
-var logMessages = map[Kind]string{
+var logMessagesByKind = map[Kind]string{
 	IstiodUnreachable:      "istiod is unreachable",
 	CertificateUnavailable: "workload certificate is missing or has not been renewed",
 	CertificateRejected:    "connections are failing certificate verification",
@@ -185,7 +185,7 @@ func (l *List) logChanges(all []Problem) {
 	for id := range l.logged {
 		if !last[id.kind] {
 			last[id.kind] = true // log each kind only once
-			l.log.Info("resolved: "+logMessages[id.kind], "problem", string(id.kind))
+			l.log.Info("resolved: "+logMessagesByKind[id.kind], "problem", string(id.kind))
 		}
 	}
 	l.logged = map[problemKey]bool{}
@@ -212,6 +212,6 @@ func (p *Problem) writeLog(log *slog.Logger, parts int) {
 	if parts > 1 {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
-	log.LogAttrs(context.Background(), level, logMessages[p.Kind],
+	log.LogAttrs(context.Background(), level, logMessagesByKind[p.Kind],
 		append(attrs, slog.String("serves", string(p.Serves)))...)
 }

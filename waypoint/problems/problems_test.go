@@ -59,7 +59,7 @@ func TestKindsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, k := range AllKinds {
-		if logMessages[k] == "" || !strings.Contains(string(page), "| `"+string(k)+"` |") {
+		if logMessagesByKind[k] == "" || !strings.Contains(string(page), "| `"+string(k)+"` |") {
 			t.Errorf("%s is not explained", k)
 		}
 	}

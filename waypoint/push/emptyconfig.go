@@ -27,25 +27,25 @@ type emptyConfigGuard struct {
 	log   *slog.Logger
 	delay time.Duration
 
-	mu           sync.Mutex
-	delayed      config.UnappliedResource // zero if nothing is delayed
-	deadline     time.Time
-	streamNumber uint64 // the stream that delivered it
-	confirmed    bool   // repeated on another stream
+	mu              sync.Mutex
+	delayedConfig   config.UnappliedResource // zero if nothing is delayed
+	deadline        time.Time
+	xdsStreamNumber uint64 // the stream that delivered it
+	confirmed       bool   // repeated on another stream
 }
 
 // detectEmptyConfig reports whether next removes every listener or every
 // cluster of active, and returns a description of the removal.
-func detectEmptyConfig(active, next *compiled.Config) (config.UnappliedResource, bool) {
+func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
 			Resource: "every " + removed, Reason: "istiod removed every " + removed, UsesLastGood: true, TypeURL: url,
 		}, true
 	}
 	switch {
-	case len(active.Listeners) > 0 && len(next.Listeners) == 0:
+	case len(activeConfig.Listeners) > 0 && len(nextConfig.Listeners) == 0:
 		return all("listener", xdsclient.TypeListener)
-	case len(active.Clusters) > 0 && len(next.Clusters) == 0:
+	case len(activeConfig.Clusters) > 0 && len(nextConfig.Clusters) == 0:
 		return all("cluster", xdsclient.TypeCluster)
 	}
 	return config.UnappliedResource{}, false
@@ -54,37 +54,37 @@ func detectEmptyConfig(active, next *compiled.Config) (config.UnappliedResource,
 // remainingDelay returns how long next must still wait, or 0 if it may replace
 // active now. It starts the delay when it first sees an empty configuration.
 // stream is the number of the current xDS stream.
-func (w *emptyConfigGuard) remainingDelay(active, next *compiled.Config, stream uint64) time.Duration {
-	removed, empty := detectEmptyConfig(active, next)
+func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
+	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	began := w.delayed.Resource != ""
+	began := w.delayedConfig.Resource != ""
 	switch {
 	case !empty:
-		w.delayed = config.UnappliedResource{}
+		w.delayedConfig = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.deadline, w.streamNumber, w.confirmed = time.Now().Add(w.delay), stream, false
+		w.deadline, w.xdsStreamNumber, w.confirmed = time.Now().Add(w.delay), stream, false
 	case w.confirmed || !time.Now().Before(w.deadline):
 		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
 			"confirmed", w.confirmed)
-		w.delayed = config.UnappliedResource{}
+		w.delayedConfig = config.UnappliedResource{}
 		return 0
 	}
-	w.delayed = removed
+	w.delayedConfig = removed
 	return max(time.Until(w.deadline), time.Millisecond)
 }
 
 // confirm records that istiod sent a response for typeURL on the given stream,
 // and that next is the resulting configuration. It reports whether this newly
 // confirms the delayed empty configuration, which requires a different stream.
-func (w *emptyConfigGuard) confirm(typeURL string, active, next *compiled.Config, stream uint64) bool {
+func (w *emptyConfigGuard) confirmEmptyConfig(typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayed.TypeURL != typeURL || w.delayed.Resource == "" || w.confirmed || stream == w.streamNumber {
+	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmed || stream == w.xdsStreamNumber {
 		return false
 	}
-	removed, empty := detectEmptyConfig(active, next)
+	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
 	w.confirmed = empty && removed.TypeURL == typeURL
 	return w.confirmed
 }
@@ -94,10 +94,10 @@ func (w *emptyConfigGuard) confirm(typeURL string, active, next *compiled.Config
 func (w *emptyConfigGuard) unapplied() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayed.Resource == "" {
+	if w.delayedConfig.Resource == "" {
 		return nil
 	}
-	held := w.delayed
+	held := w.delayedConfig
 	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again "+
 		"after a reconnect", held.Reason, w.deadline.Format(time.RFC3339))
 	return []config.UnappliedResource{held}

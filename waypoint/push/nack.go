@@ -24,9 +24,9 @@ const maxPartsPerRejection = 5
 // the Service that uses it never had a working configuration.
 func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
-	latest := u.latest
+	latest := u.latestConfig
 	u.mu.Unlock()
-	if latest != nil && u.emptyGuard.confirm(typeURL, u.Active.Load(), latest, u.XDS.Status().Streams) {
+	if latest != nil && u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.Active.Load(), latest, u.XDS.Status().Streams) {
 		u.wakeup.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
@@ -35,7 +35,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyGuard.unapplied(), u.latestUnapplied()...) {
+	for _, x := range append(u.emptyConfigGuard.unapplied(), u.latestUnapplied()...) {
 		if x.TypeURL != typeURL || !x.UsesLastGood && !x.NotifyIstiod {
 			continue
 		}
@@ -65,7 +65,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 func (u *Updater) latestUnapplied() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.compiler.Faults().Unapplied
+	return u.compiler.FaultReport().UnappliedResources
 }
 
 // Problems implements [problems.Source]. It returns the configuration that is
@@ -84,7 +84,7 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		}
 		all = append(all, p)
 	}
-	report := u.activeFaults()
+	report := u.activeConfigReport()
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
 			Kind: problems.ConfigPartlySupported, Reason: reason, Affects: part, Serves: problems.ServesAll,
@@ -126,11 +126,11 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 // waits to become active, it returns the result of the previous call. That
 // result is at most a second older than the new Config, because the problem log
 // polls every second.
-func (u *Updater) activeFaults() *config.Report {
+func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.latest == u.Active.Load() {
-		u.activeReport = u.compiler.Faults()
+	if u.latestConfig == u.Active.Load() {
+		u.activeReport = u.compiler.FaultReport()
 	}
 	return u.activeReport
 }
@@ -139,7 +139,7 @@ func (u *Updater) activeFaults() *config.Report {
 // a delayed empty configuration, parts that fail closed or use their last good
 // version, and resources that were rejected entirely.
 func (u *Updater) unappliedResources() []config.UnappliedResource {
-	out := append(u.emptyGuard.unapplied(), u.activeFaults().Unapplied...)
+	out := append(u.emptyConfigGuard.unapplied(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {

@@ -71,10 +71,10 @@ type Updater struct {
 	checker  *config.Checker   // used only by Apply
 	wakeup   problems.Notifier // wakes Run when an update arrives
 
-	mu        sync.Mutex
-	resources config.Resources
-	changes   config.Changes // since the last compilation
-	latest    *compiled.Config
+	mu             sync.Mutex
+	resources      config.Resources
+	pendingChanges config.ResourceChanges // since the last compilation
+	latestConfig   *compiled.Config
 	// recompiledClusters holds the clusters touched by compilations that Run
 	// has not seen yet.
 	recompiledClusters map[string]bool
@@ -86,10 +86,10 @@ type Updater struct {
 
 	// pendingClusters holds the clusters that may differ from the active Config
 	// or have been removed. Only Run uses it.
-	pendingClusters map[string]bool
-	emptyGuard      emptyConfigGuard
-	receivedBytes   atomic.Int64 // since the last activation
-	bindErr         atomic.Pointer[error]
+	pendingClusters  map[string]bool
+	emptyConfigGuard emptyConfigGuard
+	receivedBytes    atomic.Int64 // since the last activation
+	bindErr          atomic.Pointer[error]
 }
 
 // secretRetentionDelay is how long a secret is kept after the configuration
@@ -100,9 +100,9 @@ const secretRetentionDelay = 5 * time.Second
 func New(o Options) *Updater {
 	return &Updater{
 		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(),
-		changes: config.Changes{}, wakeup: problems.NewNotifier(),
+		pendingChanges: config.ResourceChanges{}, wakeup: problems.NewNotifier(),
 		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{},
-		emptyGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
+		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 
@@ -134,7 +134,7 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		for _, name := range up.Removed {
 			delete(set, name)
 		}
-		u.changes[up.TypeURL] = append(slices.AppendSeq(u.changes[up.TypeURL], maps.Keys(good)), up.Removed...)
+		u.pendingChanges[up.TypeURL] = append(slices.AppendSeq(u.pendingChanges[up.TypeURL], maps.Keys(good)), up.Removed...)
 	}
 	// Endpoints arrive in many responses, so Run compiles them in batches.
 	if up.TypeURL != xdsclient.TypeEndpoint {
@@ -179,7 +179,7 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 // something, such as a Wasm module. It may be called from any goroutine.
 func (u *Updater) FiltersChanged() {
 	u.mu.Lock()
-	u.changes[xdsclient.TypeExtensionConfig] = append(u.changes[xdsclient.TypeExtensionConfig], "")
+	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
 	u.wakeup.Notify()
 }
@@ -202,12 +202,12 @@ func (u *Updater) Run(ctx context.Context) error {
 			u.forceCompile.Store(true)
 		}
 		p := u.compileLatest()
-		waitOver = u.nextTimeout()
-		if wait := u.emptyGuard.remainingDelay(u.Active.Load(), p, u.XDS.Status().Streams); wait > 0 {
+		waitOver = u.nextWarmingTimeout()
+		if wait := u.emptyConfigGuard.remainingDelay(u.Active.Load(), p, u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
-		if u.LastActivated.Load() != 0 || u.isComplete(p) {
+		if u.LastActivated.Load() != 0 || u.isInitialConfigComplete(p) {
 			u.activateConfig(p)
 		}
 	}
@@ -226,10 +226,10 @@ func (u *Updater) compileLatest() *compiled.Config {
 
 // nextTimeout returns a channel that fires when a cluster or a chain stops
 // waiting for a resource. It returns nil if nothing is waiting.
-func (u *Updater) nextTimeout() <-chan time.Time {
+func (u *Updater) nextWarmingTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if next := u.compiler.NextDeadline(); !next.IsZero() {
+	if next := u.compiler.NextWaitDeadline(); !next.IsZero() {
 		return time.After(time.Until(next))
 	}
 	return nil
@@ -240,17 +240,17 @@ func (u *Updater) nextTimeout() <-chan time.Time {
 // change takes milliseconds, so holding the lock does not noticeably delay the
 // response to the next push.
 func (u *Updater) compile() *compiled.Config {
-	changes := u.changes
-	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latest != nil {
-		return u.latest
+	changes := u.pendingChanges
+	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latestConfig != nil {
+		return u.latestConfig
 	}
-	u.changes = config.Changes{}
+	u.pendingChanges = config.ResourceChanges{}
 	began := time.Now()
 	p := u.compiler.CompileChanged(u.resources, changes)
 	u.CompileCount.Add(1)
 	u.LastCompileNanos.Store(int64(time.Since(began)))
-	u.latest = p
-	for _, name := range u.compiler.TouchedClusters() {
+	u.latestConfig = p
+	for _, name := range u.compiler.PossiblyChangedClusters() {
 		u.recompiledClusters[name] = true
 	}
 	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints refer to no other resources
@@ -274,7 +274,7 @@ func (u *Updater) updateSubscriptions() {
 	u.setSubscription(xdsclient.TypeRoute, u.compiler.RDSNames())
 	var ads []string
 	for _, sec := range u.compiler.SecretNames() {
-		u.Secrets.Require(sec.Name)
+		u.Secrets.RequireSecret(sec.Name)
 		if sec.ADS {
 			ads = append(ads, sec.Name)
 		}
@@ -295,7 +295,7 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 
 // isComplete reports whether p can be the first Config. Like Envoy, the proxy
 // waits indefinitely for its first listeners, clusters and endpoints.
-func (u *Updater) isComplete(p *compiled.Config) bool {
+func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
 		return false
@@ -323,14 +323,14 @@ func (u *Updater) activateConfig(p *compiled.Config) {
 func (u *Updater) pruneSecrets() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.latest != u.Active.Load() {
+	if u.latestConfig != u.Active.Load() {
 		return // the next activation prunes again
 	}
 	var names []string
 	for _, sec := range u.compiler.SecretNames() {
 		names = append(names, sec.Name)
 	}
-	u.Secrets.Retain(names)
+	u.Secrets.RetainXDSSecrets(names)
 }
 
 // BindError returns the error for a port of the active configuration that could

@@ -14,9 +14,9 @@ import (
 // Snapshots holds the attributes of a request before its first filter and after
 // each stage of its [Plan]. A later push can insert a policy at any of these
 // positions. The zero value is empty. It is not safe for concurrent use.
-type Snapshots struct{ list []snapshot }
+type RequestSnapshots struct{ list []requestSnapshot }
 
-type snapshot struct {
+type requestSnapshot struct {
 	head     *message.Head
 	metadata filter.Metadata
 	state    filter.State
@@ -24,7 +24,7 @@ type snapshot struct {
 
 // Save appends the current attributes of x. It reuses the memory of snapshots
 // that [Snapshots.Reset] has cleared.
-func (s *Snapshots) Save(x *filter.Exchange) {
+func (s *RequestSnapshots) Save(x *filter.Exchange) {
 	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
 	last := &s.list[len(s.list)-1]
 	if last.head == nil {
@@ -36,7 +36,7 @@ func (s *Snapshots) Save(x *filter.Exchange) {
 }
 
 // Reset clears all snapshots and keeps their memory.
-func (s *Snapshots) Reset() {
+func (s *RequestSnapshots) Reset() {
 	for i := range s.list {
 		s.list[i].head.Reset()
 		s.list[i].metadata.Reset()
@@ -47,8 +47,8 @@ func (s *Snapshots) Reset() {
 
 // Clone returns a compact copy for a tunnel, which outlives the pooled memory
 // of its CONNECT request. Save and Reset must not be called on the copy.
-func (s *Snapshots) Clone() Snapshots {
-	list := make([]snapshot, len(s.list))
+func (s *RequestSnapshots) Clone() RequestSnapshots {
+	list := make([]requestSnapshot, len(s.list))
 	for i := range list {
 		from, to := &s.list[i], &list[i]
 		if i > 0 && sameHead(from.head, s.list[i-1].head) {
@@ -60,18 +60,20 @@ func (s *Snapshots) Clone() Snapshots {
 		to.metadata.CopyFrom(&from.metadata)
 		to.state.CopyFrom(&from.state)
 	}
-	return Snapshots{list}
+	return RequestSnapshots{list}
 }
 
 // A SnapshotCache lets the tunnels of one connection share their snapshots,
 // which are usually equal and would otherwise be a fifth of an idle tunnel's
 // memory. It keeps the latest snapshots of a few connections. The zero value is
 // ready for concurrent use.
-type SnapshotCache struct{ latest [64]atomic.Pointer[Snapshots] }
+type SnapshotCache struct {
+	latest [64]atomic.Pointer[RequestSnapshots]
+}
 
 // Clone is like [Snapshots.Clone], but may return an earlier copy that is
 // equal.
-func (c *SnapshotCache) Clone(connectionID uint64, s *Snapshots) *Snapshots {
+func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
 	slot := &c.latest[connectionID%uint64(len(c.latest))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
 		return old
@@ -83,20 +85,20 @@ func (c *SnapshotCache) Clone(connectionID uint64, s *Snapshots) *Snapshots {
 
 // sameSnapshot reports whether a and b are equal. It treats snapshots with
 // metadata as different, because a CONNECT request rarely has any.
-func sameSnapshot(a, b snapshot) bool {
+func sameSnapshot(a, b requestSnapshot) bool {
 	return sameHead(a.head, b.head) && a.state.Equal(&b.state) && a.metadata.IsEmpty() && b.metadata.IsEmpty()
 }
 
 // IsUpgrade reports whether the client requested a protocol switch, as a
 // WebSocket client does. There must be at least one snapshot.
-func (s *Snapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
+func (s *RequestSnapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
 
-func sameTarget(a, b *message.Head) bool {
+func sameRequestTarget(a, b *message.Head) bool {
 	return a.Method == b.Method && a.Scheme == b.Scheme && a.Authority == b.Authority && a.Path == b.Path
 }
 
 func sameHead(a, b *message.Head) bool {
-	return sameTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
+	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
 // FixedAttributes holds the attributes of a request that no filter changes.
@@ -112,9 +114,9 @@ type FixedAttributes struct {
 
 // Request rechecks a request that passed all HTTP filters of plan old. The
 // snapshots must have been saved during that pass.
-func Request(old, current *Plan, s *Snapshots, fixed FixedAttributes) Result {
+func Request(old, current *FilterPlan, s *RequestSnapshots, fixed FixedAttributes) Result {
 	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
-		if stale && !sameTarget(s.list[0].head, s.list[len(s.list)-1].head) {
+		if stale && !sameRequestTarget(s.list[0].head, s.list[len(s.list)-1].head) {
 			// An old filter rewrote the target, and the new filters might do so
 			// too.
 			return nil, false
@@ -122,7 +124,7 @@ func Request(old, current *Plan, s *Snapshots, fixed FixedAttributes) Result {
 		at := &s.list[stages]
 		return p.Reevaluate(&filter.Exchange{
 			Conn: fixed.Conn, Request: at.head, Metadata: at.metadata, State: at.state,
-			Claimed: fixed.Claimed, IgnorePathParameters: fixed.IgnorePathParameters,
+			UntrustedClientAddr: fixed.Claimed, IgnorePathParameters: fixed.IgnorePathParameters,
 			Record: &telemetry.Record{
 				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
 			},

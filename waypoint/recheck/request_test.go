@@ -9,9 +9,9 @@ import (
 )
 
 func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {
-	save := func(edit func(*filter.Exchange)) *recheck.Snapshots {
+	save := func(edit func(*filter.Exchange)) *recheck.RequestSnapshots {
 		x := &filter.Exchange{Request: &message.Head{Method: "CONNECT", Authority: "10.96.0.1:80"}}
-		var s recheck.Snapshots
+		var s recheck.RequestSnapshots
 		s.Save(x)
 		edit(x)
 		s.Save(x)

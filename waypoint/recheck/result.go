@@ -28,7 +28,7 @@ type Result struct {
 }
 
 // Or returns the more severe of two results, or r if they are equally severe.
-func (r Result) Or(other Result) Result {
+func (r Result) MoreSevere(other Result) Result {
 	if other.Action > r.Action {
 		return other
 	}
@@ -40,23 +40,23 @@ func (r Result) Or(other Result) Result {
 const DefaultDrainTime = 45 * time.Second
 
 // DrainSetting names the setting for the drain time in failure messages.
-const DrainSetting = "drainDuration"
+const DrainSettingName = "drainDuration"
 
 // A Timer closes a request or connection when the drain time is over. The zero
 // value is stopped. It is not safe for concurrent use.
-type Timer struct{ timer *time.Timer }
+type DrainTimer struct{ timer *time.Timer }
 
 // Start calls f in its own goroutine after drainTime, or after
 // [DefaultDrainTime] if drainTime is zero. It does nothing if the timer is
 // already started, so later pushes do not extend the drain.
-func (t *Timer) Start(drainTime time.Duration, f func()) {
+func (t *DrainTimer) Start(drainTime time.Duration, f func()) {
 	if t.timer == nil {
 		t.timer = time.AfterFunc(cmp.Or(drainTime, DefaultDrainTime), f)
 	}
 }
 
 // Stop cancels the drain, for example because a push reverted the change.
-func (t *Timer) Stop() {
+func (t *DrainTimer) Stop() {
 	if t.timer != nil {
 		t.timer.Stop()
 		t.timer = nil

@@ -49,18 +49,18 @@ func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, erro
 	c.config = rc
 	cfg, err := c.compile(rc)
 	if err != nil {
-		return nil, c.notes, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
+		return nil, c.ignoredFieldNotes, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
 	}
-	return cfg, c.notes, nil
+	return cfg, c.ignoredFieldNotes, nil
 }
 
 // compiler holds the state of one [Compile] call.
 type compiler struct {
-	changesResponses bool // some level modifies response headers
-	opt              Options
-	config           *routev3.RouteConfiguration
-	notes            []string
-	seenNotes        map[string]bool
+	changesResponses  bool // some level modifies response headers
+	opt               Options
+	config            *routev3.RouteConfiguration
+	ignoredFieldNotes []string
+	seenNotes         map[string]bool
 	// routeErr is the reason why the current route fails closed. It accumulates
 	// the errors found so far in the route, its virtual host and the route
 	// configuration.
@@ -75,14 +75,14 @@ func newCompiler(o Options) *compiler {
 
 // failRoute makes the routes in the current scope fail closed with err. The
 // rest of the configuration is still compiled.
-func (c *compiler) failRoute(err error) { c.routeErr = errors.Join(c.routeErr, err) }
+func (c *compiler) failRouteClosed(err error) { c.routeErr = errors.Join(c.routeErr, err) }
 
 // addNote records a note about field, unless the same note has already been
 // recorded.
-func (c *compiler) addNote(field, reason string) {
+func (c *compiler) addIgnoredFieldNote(field, reason string) {
 	if n := field + ": " + reason; !c.seenNotes[n] {
 		c.seenNotes[n] = true
-		c.notes = append(c.notes, n)
+		c.ignoredFieldNotes = append(c.ignoredFieldNotes, n)
 	}
 }
 
@@ -96,8 +96,8 @@ func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
 	}
-	c.addNote(path, err.Error()+"; matching requests are rejected")
-	c.failRoute(wrapFieldError(path, err))
+	c.addIgnoredFieldNote(path, err.Error()+"; matching requests are rejected")
+	c.failRouteClosed(wrapFieldError(path, err))
 	return nil
 }
 
@@ -112,7 +112,7 @@ func wrapFieldError(field string, err error) error {
 
 // indexPath returns the path of element i of a repeated field, such as
 // "routes[2]".
-func indexPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+func repeatedFieldPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
 // compileList compiles each element of list, which is the value of the named
 // repeated field. It stops at the first error, and prefixes it with the
@@ -122,7 +122,7 @@ func compileList[M, C any](field string, list []M, compile func(M) (C, error)) (
 	for i, m := range list {
 		c, err := compile(m)
 		if err != nil {
-			return nil, wrapFieldError(indexPath(field, i), err)
+			return nil, wrapFieldError(repeatedFieldPath(field, i), err)
 		}
 		out = append(out, c)
 	}
@@ -130,7 +130,7 @@ func compileList[M, C any](field string, list []M, compile func(M) (C, error)) (
 }
 
 // joinPath appends field to the message path, which may be empty.
-func joinPath(path, field string) string {
+func joinFieldPath(path, field string) string {
 	if path == "" {
 		return field
 	}
@@ -143,20 +143,20 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		MostSpecificHeaderMutationsWins: rc.GetMostSpecificHeaderMutationsWins(),
 		AddOriginalHeaders:              !c.opt.SuppressEnvoyHeaders,
 		IgnorePathParameters:            rc.GetIgnorePathParametersInPathMatching(),
-		hosts:                           hostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
+		hosts:                           virtualHostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
 	for _, name := range rc.GetInternalOnlyHeaders() {
 		cfg.InternalOnlyHeaders = append(cfg.InternalOnlyHeaders, strings.ToLower(name))
 	}
 	cfg.hosts.vhostHeader = strings.ToLower(rc.GetVhostHeader())
-	c.auditFields(rc.ProtoReflect(), "")
+	c.checkUnsupportedFields(rc.ProtoReflect(), "")
 	err := c.compileScope(&cfg.Scope, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
 		rc.GetResponseHeadersToAdd(), rc.GetResponseHeadersToRemove(), rc.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
 	for i, v := range rc.GetVirtualHosts() {
-		host, err := c.compileVirtualHost(v, indexPath("virtual_hosts", i), cfg)
+		host, err := c.compileVirtualHost(v, repeatedFieldPath("virtual_hosts", i), cfg)
 		if err != nil {
 			return nil, fmt.Errorf("virtual host %q: %w", v.GetName(), err)
 		}
@@ -180,7 +180,7 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 			return nil, err
 		}
 	}
-	c.auditFields(v.ProtoReflect(), path)
+	c.checkUnsupportedFields(v.ProtoReflect(), path)
 	err := c.compileScope(&host.Scope, path, v.GetRequestHeadersToAdd(), v.GetRequestHeadersToRemove(),
 		v.GetResponseHeadersToAdd(), v.GetResponseHeadersToRemove(), v.GetTypedPerFilterConfig())
 	if err != nil {
@@ -197,7 +197,7 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 		return host, nil
 	}
 	for i, r := range v.GetRoutes() {
-		compiled, err := c.compileRoute(r, indexPath(path+".routes", i), v, host)
+		compiled, err := c.compileRoute(r, repeatedFieldPath(path+".routes", i), v, host)
 		if err != nil {
 			return nil, fmt.Errorf("route %d %q: %w", i, r.GetName(), err)
 		}
@@ -231,9 +231,9 @@ func (c *compiler) compileRoute(
 	out := &Route{
 		Name: r.GetName(), Metadata: r.GetMetadata(), VirtualHost: host,
 		Operation:          r.GetDecorator().GetOperation(),
-		PropagateOperation: r.GetDecorator() != nil && xdsvalue.Or(r.GetDecorator().GetPropagate(), true),
+		PropagateOperation: r.GetDecorator() != nil && xdsvalue.ValueOr(r.GetDecorator().GetPropagate(), true),
 	}
-	c.auditFields(r.ProtoReflect(), path)
+	c.checkUnsupportedFields(r.ProtoReflect(), path)
 	if err := c.compileMatch(&out.Match, r.GetMatch(), path+".match"); err != nil {
 		return nil, wrapFieldError("match", err)
 	}
@@ -263,7 +263,7 @@ func (c *compiler) compileRoute(
 // Envoy's runtime is not supported, so a runtime key only produces a note.
 func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
-		c.addNote(path+".runtime_key",
+		c.addIgnoredFieldNote(path+".runtime_key",
 			fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
 	}
 	n, denominator := xdsvalue.Fraction(f.GetDefaultValue())
@@ -274,30 +274,30 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 // nested route API messages. A field that is unsafe to ignore also makes the
 // current routes fail closed. It does not descend into virtual hosts and
 // routes, which are audited separately.
-func (c *compiler) auditFields(m protoreflect.Message, path string) {
+func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {
 		f := all.Get(i)
 		if !m.Has(f) {
 			continue
 		}
-		fieldPath, rule := joinPath(path, string(f.Name())), table.RuleFor(f)
+		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleFor(f)
 		switch {
 		case rule.Class == xdsfields.FailClosed && rule.EnforcedElsewhere:
 			// Other such fields fail the whole chain.
-			c.addNote(fieldPath, "is not supported; matching requests are rejected")
-			c.failRoute(errors.New(fieldPath + " is not supported"))
+			c.addIgnoredFieldNote(fieldPath, "is not supported; matching requests are rejected")
+			c.failRouteClosed(errors.New(fieldPath + " is not supported"))
 		case rule.Class == xdsfields.Reported:
-			c.addNote(fieldPath, "is not supported and is ignored")
+			c.addIgnoredFieldNote(fieldPath, "is not supported and is ignored")
 		case rule.Class != xdsfields.Supported || rule.CoversSubfields, f.Name() == "virtual_hosts",
 			f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {
-				c.auditFields(list.Get(k).Message(), indexPath(fieldPath, k))
+				c.checkUnsupportedFields(list.Get(k).Message(), repeatedFieldPath(fieldPath, k))
 			}
 		default:
-			c.auditFields(m.Get(f).Message(), fieldPath)
+			c.checkUnsupportedFields(m.Get(f).Message(), fieldPath)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (c *compiler) compileForward(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {
 	f = &Forward{
-		NotFoundStatus: 503, Timeout: xdsvalue.Duration(a.GetTimeout(), defaultTimeout),
+		NotFoundStatus: 503, Timeout: xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
 		AppendXFH: a.GetAppendXForwardedHost(),
 	}
@@ -76,7 +76,7 @@ func (c *compiler) compileForward(
 func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluster, path string) error {
 	var sum uint64
 	for i, wc := range w.GetClusters() {
-		fieldPath := indexPath("clusters", i)
+		fieldPath := repeatedFieldPath("clusters", i)
 		if wc.GetWeight() == nil {
 			return fmt.Errorf("%s %q: weight is missing", fieldPath, wc.GetName())
 		}
@@ -155,7 +155,7 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy accepts this configuration, and RE2 then replaces nothing.
-		c.addNote(path+".substitution",
+		c.addIgnoredFieldNote(path+".substitution",
 			fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped",
 				m.GetSubstitution()))
 		s = "${0}"
@@ -202,7 +202,7 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
 		f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
-		c.addNote(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
+		c.addIgnoredFieldNote(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
 	}
 }
 
@@ -220,17 +220,17 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
 		if _, duplicate := f.Upgrades[token]; duplicate {
-			return fmt.Errorf("%s: duplicate upgrade_type %q", indexPath("upgrade_configs", i), u.GetUpgradeType())
+			return fmt.Errorf("%s: duplicate upgrade_type %q", repeatedFieldPath("upgrade_configs", i), u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}
 		}
-		on := xdsvalue.Or(u.GetEnabled(), true)
+		on := xdsvalue.ValueOr(u.GetEnabled(), true)
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
 				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q",
-					indexPath("upgrade_configs", i), u.GetUpgradeType())
+					repeatedFieldPath("upgrade_configs", i), u.GetUpgradeType())
 			}
 			f.TerminatesConnect = on
 		}
@@ -255,7 +255,7 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 		r.Status = 308
 	}
 	if r.StripQuery && strings.Contains(r.Path, "?") {
-		c.addNote(path+".strip_query", "does not remove the query string in path_redirect")
+		c.addIgnoredFieldNote(path+".strip_query", "does not remove the query string in path_redirect")
 	}
 	var err error
 	r.RegexRewrite, err = c.compileRegexRewrite(path+".regex_rewrite", a.GetRegexRewrite())

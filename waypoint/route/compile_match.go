@@ -19,7 +19,7 @@ import (
 // request that it might have been meant for.
 func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
-		IgnoreCase:    !xdsvalue.Or(m.GetCaseSensitive(), true),
+		IgnoreCase:    !xdsvalue.ValueOr(m.GetCaseSensitive(), true),
 		GRPC:          m.GetGrpc() != nil,
 		CertPresented: optionalBool(m.GetTlsContext().GetPresented()),
 		CertValidated: optionalBool(m.GetTlsContext().GetValidated()),
@@ -64,7 +64,7 @@ func compileConditions[M, C any](
 			out = append(out, one)
 		} else {
 			fatal = errors.Join(fatal,
-				wrapFieldError(indexPath(field, i), c.failRouteIfUnsupported(path+"."+indexPath(field, i), err)))
+				wrapFieldError(repeatedFieldPath(field, i), c.failRouteIfUnsupported(path+"."+repeatedFieldPath(field, i), err)))
 		}
 	}
 	return out, fatal

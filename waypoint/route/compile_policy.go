@@ -28,13 +28,13 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 	}
 	r := &RetryPolicy{
 		// Envoy's defaults.
-		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.Or(p.GetNumRetries(), 1), MaxHostPicks: 1,
+		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.ValueOr(p.GetNumRetries(), 1), MaxHostPicks: 1,
 		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
 		BackoffBase: defaultBackoff,
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
 		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
-			c.addNote(path+".retry_on",
+			c.addIgnoredFieldNote(path+".retry_on",
 				fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
 		}
 	}
@@ -48,7 +48,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		if h.GetTypedConfig().MessageIs(&previoushostsv3.PreviousHostsPredicate{}) {
 			r.SkipPreviousHosts = true
 		} else {
-			c.addNote(indexPath(path+".retry_host_predicate", i), fmt.Sprintf("%q is not supported", h.GetName()))
+			c.addIgnoredFieldNote(repeatedFieldPath(path+".retry_host_predicate", i), fmt.Sprintf("%q is not supported", h.GetName()))
 		}
 	}
 	if rp := p.GetRetryPriority(); rp != nil {
@@ -59,7 +59,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 			}
 			r.PriorityUpdateFrequency = int(previous.GetUpdateFrequency())
 		} else {
-			c.addNote(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
+			c.addIgnoredFieldNote(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
 		}
 	}
 	if b := p.GetRetryBackOff(); b != nil {
@@ -76,9 +76,9 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.addNote(indexPath(path+".retriable_headers", i), err.Error())
+			c.addIgnoredFieldNote(repeatedFieldPath(path+".retriable_headers", i), err.Error())
 		case err != nil:
-			return nil, wrapFieldError(indexPath("retriable_headers", i), err)
+			return nil, wrapFieldError(repeatedFieldPath("retriable_headers", i), err)
 		default:
 			r.RetriableHeaders = append(r.RetriableHeaders, h)
 		}
@@ -97,7 +97,7 @@ func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev
 	}
 	var out []Mirror
 	for i, p := range list {
-		fieldPath := indexPath("request_mirror_policies", i)
+		fieldPath := repeatedFieldPath("request_mirror_policies", i)
 		if (p.GetCluster() == "") == (p.GetClusterHeader() == "") {
 			return nil, errors.New(fieldPath + ": exactly one of cluster and cluster_header must be set")
 		}
@@ -125,9 +125,9 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.compileRegexRewrite(indexPath(path+".hash_policy", i)+".header.regex_rewrite",
+			if h.HeaderRewrite, err = c.compileRegexRewrite(repeatedFieldPath(path+".hash_policy", i)+".header.regex_rewrite",
 				s.Header.GetRegexRewrite()); err != nil {
-				return nil, wrapFieldError(indexPath("hash_policy", i)+".header.regex_rewrite", err)
+				return nil, wrapFieldError(repeatedFieldPath("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:
 			h.Cookie, h.CookiePath = s.Cookie.GetName(), s.Cookie.GetPath()

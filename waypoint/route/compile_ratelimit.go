@@ -29,7 +29,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, wrapFieldError(indexPath("rate_limits", i),
+			return nil, nil, wrapFieldError(repeatedFieldPath("rate_limits", i),
 				errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
@@ -37,12 +37,12 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 		return nil, nil, err
 	}
 	for i, l := range list {
-		fieldPath := indexPath("rate_limits", i)
+		fieldPath := repeatedFieldPath("rate_limits", i)
 		if limits[i].hits, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
 			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
 	}
-	return limits, c.notes, nil
+	return limits, c.ignoredFieldNotes, nil
 }
 
 // CompileHeaders compiles the headers that a filter adds. field is the xDS
@@ -53,7 +53,7 @@ func CompileHeaders(
 ) (ops HeaderOps, notes []string, err error) {
 	c := newCompiler(o)
 	ops, err = c.compileHeaderOps("", field, add, nil)
-	return ops, c.notes, err
+	return ops, c.ignoredFieldNotes, err
 }
 
 // compileRateLimits compiles the rate_limits of the message at path. If the
@@ -62,16 +62,16 @@ func CompileHeaders(
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
-		fieldPath := indexPath("rate_limits", i)
+		fieldPath := repeatedFieldPath("rate_limits", i)
 		if err := l.Validate(); err != nil {
 			return nil, wrapFieldError(fieldPath, err)
 		}
-		r, err := c.compileRateLimit(joinPath(path, fieldPath), l)
+		r, err := c.compileRateLimit(joinFieldPath(path, fieldPath), l)
 		if err != nil {
 			return nil, wrapFieldError(fieldPath, err)
 		}
 		if l.GetHitsAddend() != nil && path != "" {
-			c.addNote(joinPath(path, fieldPath)+".hits_addend",
+			c.addIgnoredFieldNote(joinFieldPath(path, fieldPath)+".hits_addend",
 				"is ignored outside a filter's rate_limits, as in Envoy")
 		}
 		out = append(out, r)
@@ -93,8 +93,8 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 		return r, fmt.Errorf("unknown x_ratelimit_option %d", o)
 	}
 	for i, a := range l.GetActions() {
-		fieldPath := indexPath("actions", i)
-		action, err := c.compileLimitAction(joinPath(path, fieldPath), a)
+		fieldPath := repeatedFieldPath("actions", i)
+		action, err := c.compileRateLimitAction(joinFieldPath(path, fieldPath), a)
 		if err != nil {
 			return r, wrapFieldError(fieldPath, err)
 		}
@@ -107,7 +107,7 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 
 // compileLimitAction compiles one rate limit action into a function that
 // produces a descriptor entry.
-func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) (limitAction, error) {
+func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Action) (rateLimitAction, error) {
 	switch a := a.GetActionSpecifier().(type) {
 	case *routev3.RateLimit_Action_SourceCluster_:
 		e := DescriptorEntry{"source_cluster", c.opt.NodeCluster}
@@ -119,21 +119,21 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 			a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
-			return optionalEntry(key, v, ok, skip)
+			return optionalDescriptorEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
 		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(),
 			a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
-			return optionalEntry(key, v, ok, skip)
+			return optionalDescriptorEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_RemoteAddress_:
 		return remoteAddressAction, nil
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
 		m := a.MaskedRemoteAddress
-		return newMaskedAddressAction(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)),
-			int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
+		return newMaskedAddressAction(int(xdsvalue.ValueOr(m.GetV4PrefixMaskLen(), 32)),
+			int(xdsvalue.ValueOr(m.GetV6PrefixMaskLen(), 128))), nil
 	case *routev3.RateLimit_Action_GenericKey_:
 		e := DescriptorEntry{cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), a.GenericKey.GetDescriptorValue()}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
@@ -148,13 +148,13 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
 		headers, err := compileList("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
 		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
-		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
 			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
 		return c.compileAddressMatchAction(path+".remote_address_match", a.RemoteAddressMatch)
@@ -162,11 +162,11 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 	return nil, wrapFieldError("extension", errUnsupported)
 }
 
-func newMetadataAction(key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool) limitAction {
+func newMetadataAction(key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool) rateLimitAction {
 	find := newMetadataLookup(at, fromRoute)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		v := cmp.Or(find(x).GetStringValue(), defaultValue)
-		return optionalEntry(key, v, v != "", skip)
+		return optionalDescriptorEntry(key, v, v != "", skip)
 	}
 }
 
@@ -191,10 +191,10 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 // newMatchAction returns an action that produces the entry key=value for
 // requests that match all conditions. If expect is set to false, it produces
 // the entry for all other requests instead.
-func newMatchAction[C any](
+func newValueMatchAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
-) limitAction {
-	e, expected := DescriptorEntry{key, value}, xdsvalue.Or(expect, true)
+) rateLimitAction {
+	e, expected := DescriptorEntry{key, value}, xdsvalue.ValueOr(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
 			if !matches(&conditions[i], x.Request) {
@@ -207,7 +207,7 @@ func newMatchAction[C any](
 
 func (c *compiler) compileAddressMatchAction(
 	path string, m *routev3.RateLimit_Action_RemoteAddressMatch,
-) (limitAction, error) {
+) (rateLimitAction, error) {
 	ranges, err := compileList("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(),
 		func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
 			a, err := netip.ParseAddr(r.GetAddressPrefix())

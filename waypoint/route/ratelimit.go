@@ -25,7 +25,7 @@ type RateLimit struct {
 	// limit.
 	HeaderMode LimitHeaderMode
 
-	actions       []limitAction
+	actions       []rateLimitAction
 	limitOverride func(x *filter.Exchange) *LimitOverride // may be nil
 	hits          *hitsAddend                             // nil means one hit
 }
@@ -120,7 +120,7 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 // A limitAction produces one descriptor entry for a request. An entry with an
 // empty key is omitted. If the action returns false, the whole descriptor is
 // dropped.
-type limitAction func(x *filter.Exchange) (DescriptorEntry, bool)
+type rateLimitAction func(x *filter.Exchange) (DescriptorEntry, bool)
 
 // hitsAddend is a compiled hits_addend, which sets the cost of a request.
 type hitsAddend struct {
@@ -130,7 +130,7 @@ type hitsAddend struct {
 }
 
 // maxHits is the maximum cost of one request, as in Envoy.
-const maxHits = 1_000_000_000
+const maxHitsAddend = 1_000_000_000
 
 func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
 	if h.format == nil {
@@ -138,7 +138,7 @@ func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
 	}
 	v, _ := h.format.Value(x.Record)
 	n, err := strconv.ParseFloat(v, 64)
-	if err != nil || !(n >= 0 && n <= maxHits) {
+	if err != nil || !(n >= 0 && n <= maxHitsAddend) {
 		return 0, false
 	}
 	return uint64(n), true
@@ -163,7 +163,7 @@ func remoteAddressAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	return DescriptorEntry{"remote_address", a.String()}, a.IsValid()
 }
 
-func newMaskedAddressAction(v4, v6 int) limitAction {
+func newMaskedAddressAction(v4, v6 int) rateLimitAction {
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		a := remoteAddress(x)
 		bits := v6
@@ -178,7 +178,7 @@ func newMaskedAddressAction(v4, v6 int) limitAction {
 // optionalEntry returns the result of an action whose value may be missing. If
 // the value is not present, the entry is omitted when skip is true, and the
 // whole descriptor is dropped otherwise.
-func optionalEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
+func optionalDescriptorEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip
 	}

@@ -64,15 +64,15 @@ func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, p
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.addNote(indexPath(path+".retriable_request_headers", i), err.Error())
+			c.addIgnoredFieldNote(repeatedFieldPath(path+".retriable_request_headers", i), err.Error())
 		case err != nil:
-			return wrapFieldError(indexPath("retriable_request_headers", i), err)
+			return wrapFieldError(repeatedFieldPath("retriable_request_headers", i), err)
 		default:
 			r.RequestHeaders = append(r.RequestHeaders, h)
 		}
 	}
 	if b := p.GetRateLimitedRetryBackOff(); b != nil {
-		r.MaxResetDelay = xdsvalue.Duration(b.GetMaxInterval(), defaultMaxResetDelay)
+		r.MaxResetDelay = xdsvalue.DurationOr(b.GetMaxInterval(), defaultMaxResetDelay)
 		for _, h := range b.GetResetHeaders() {
 			r.ResetHeaders = append(r.ResetHeaders, ResetHeader{
 				Name: strings.ToLower(h.GetName()), Timestamp: h.GetFormat() == routev3.RetryPolicy_UNIX_TIMESTAMP,

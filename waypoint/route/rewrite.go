@@ -28,7 +28,7 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 			h.Authority = choice.HostRewrite
 		}
 	}
-	for _, l := range r.mutationOrder() {
+	for _, l := range r.headerMutationOrder() {
 		l.RequestHeaders.Apply(h, rec)
 	}
 	if r.Forward != nil {
@@ -49,14 +49,14 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	if choice != nil {
 		choice.ResponseHeaders.Apply(h, rec)
 	}
-	for _, l := range r.mutationOrder() {
+	for _, l := range r.headerMutationOrder() {
 		l.ResponseHeaders.Apply(h, rec)
 	}
 }
 
 // mutationOrder returns the route's scopes in the order in which their header
 // operations run. The last scope takes precedence.
-func (r *Route) mutationOrder() [3]*Scope {
+func (r *Route) headerMutationOrder() [3]*Scope {
 	l := r.scopes()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
 		l[0], l[2] = l[2], l[0]
@@ -174,7 +174,7 @@ func (r *Redirect) Location(h *message.Head) string {
 }
 
 func (r *Redirect) locationHost(host, oldScheme, scheme string) string {
-	i := portStart(host)
+	i := portColonIndex(host)
 	if i < 0 {
 		return host
 	}

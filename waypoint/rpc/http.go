@@ -28,7 +28,7 @@ var (
 // BodyLimit restricts the response body that DoLimited buffers.
 type BodyLimit struct {
 	// Bytes is the maximum size. A larger body results in ErrResponseTooLarge.
-	Bytes int
+	MaxBytes int
 	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
 	// returns false, the call fails with ErrNoMemory.
 	Reserve func(n int) bool
@@ -39,7 +39,7 @@ func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 	var body []byte
 	for {
 		if len(body) == cap(body) {
-			size := min(max(2*cap(body), 512), l.Bytes+1)
+			size := min(max(2*cap(body), 512), l.MaxBytes+1)
 			if l.Reserve != nil && !l.Reserve(size-cap(body)) {
 				return nil, ErrNoMemory
 			}
@@ -47,7 +47,7 @@ func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 		}
 		n, err := r.Read(body[len(body):cap(body)])
 		switch body = body[:len(body)+n]; {
-		case len(body) > l.Bytes:
+		case len(body) > l.MaxBytes:
 			return body, ErrResponseTooLarge
 		case err == io.EOF:
 			return body, nil
@@ -81,14 +81,14 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 // response headers and the whole response body. It returns when the response is
 // complete or ctx is done. If the body is truncated or exceeds 1 MiB, Do
 // returns the headers along with an error. It is safe for concurrent use.
-func Do(
+func DoHTTP(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
 ) (resp *message.Head, respBody []byte, err error) {
-	return DoLimited(ctx, clusters, name, req, body, BodyLimit{Bytes: maxHTTPBodySize})
+	return DoHTTPWithLimit(ctx, clusters, name, req, body, BodyLimit{MaxBytes: maxHTTPBodySize})
 }
 
 // DoLimited is like Do, with the caller's limit on the response body.
-func DoLimited(
+func DoHTTPWithLimit(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit BodyLimit,
 ) (resp *message.Head, respBody []byte, err error) {
 	resp = &message.Head{}

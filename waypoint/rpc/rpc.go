@@ -169,9 +169,9 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 // A leasedStream is the upstream stream of one call. Until it is released, it
 // is reset when ctx is done.
 type leasedStream struct {
-	ctx        context.Context //nolint:containedctx // the call's context
-	lease      cluster.Lease
-	stopCancel func() bool
+	ctx              context.Context //nolint:containedctx // the call's context
+	lease            cluster.StreamLease
+	stopContextWatch func() bool
 
 	mu       sync.Mutex // held while cancel resets the stream
 	released bool       // another call may be using the stream
@@ -181,12 +181,12 @@ type leasedStream struct {
 // req.
 func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
 	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v,
-		c.BindRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+		c.BindingForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}
 	l := &leasedStream{ctx: ctx, lease: lease}
-	l.stopCancel = context.AfterFunc(ctx, l.cancel)
+	l.stopContextWatch = context.AfterFunc(ctx, l.cancel)
 	return l, nil
 }
 
@@ -201,7 +201,7 @@ func (l *leasedStream) cancel() {
 // release returns the stream to its pool, and records the call's result err in
 // the endpoint's statistics and outlier detection.
 func (l *leasedStream) release(err error) {
-	l.stopCancel()
+	l.stopContextWatch()
 	l.mu.Lock() // cancel may already be running
 	l.released = true
 	l.mu.Unlock()
@@ -246,7 +246,7 @@ func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 
 // sendRequestStart sends the headers of a gRPC call and its first encoded
 // message, if any.
-func (s *Service) sendRequestStart(up message.Stream, h *message.Head, body []byte) error {
+func (s *Service) sendHeadersAndFirstMessage(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
 	}

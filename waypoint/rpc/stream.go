@@ -35,15 +35,15 @@ type Stream struct {
 // response headers. The call is canceled when ctx is done. trace is as for
 // [Service.Call].
 func (s *Service) Open(
-	ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head),
+	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message, trace func(*message.Head),
 ) (*Stream, error) {
 	c, err := s.resolveCluster(clusters)
 	if err != nil {
 		return nil, err
 	}
 	var body []byte
-	if first != nil {
-		if body, err = encodeMessage(nil, first); err != nil {
+	if firstMessage != nil {
+		if body, err = encodeMessage(nil, firstMessage); err != nil {
 			return nil, err
 		}
 	}
@@ -55,7 +55,7 @@ func (s *Service) Open(
 	if err != nil {
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
-	if err := s.sendRequestStart(l.lease.Stream, h, body); err != nil {
+	if err := s.sendHeadersAndFirstMessage(l.lease.Stream, h, body); err != nil {
 		l.release(err)
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
@@ -131,7 +131,7 @@ func (s *Stream) receive(m proto.Message) error {
 		return err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	limit := cmp.Or(s.Limit.Bytes, maxMessageSize)
+	limit := cmp.Or(s.Limit.MaxBytes, maxMessageSize)
 	switch {
 	case head[0] != 0:
 		return errors.New("received a compressed message although compression was not negotiated")

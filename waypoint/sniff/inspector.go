@@ -40,7 +40,7 @@ func (o *Inspector) SetTimeout(timeout time.Duration) {
 
 // Bytes returns the bytes that have been read from the connection. It returns
 // nil if o is nil.
-func (o *Inspector) Bytes() []byte {
+func (o *Inspector) BufferedBytes() []byte {
 	if o == nil {
 		return nil
 	}

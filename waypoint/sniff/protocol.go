@@ -15,7 +15,7 @@ const HTTP2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 // maxFirstLine limits how many bytes are read to find the end of the first
 // line. Envoy's http_inspector also closes the connection after 64 KiB without
 // a line ending.
-const maxFirstLine = 64 << 10
+const maxFirstLineBytes = 64 << 10
 
 // errFirstLineTooLong means that the client sent maxFirstLine bytes that could
 // be a request line, without a line ending.
@@ -27,12 +27,12 @@ var errFirstLineTooLong = errors.New("cannot detect the protocol: the first line
 //
 // If the error is [ErrTimeout], the connection is still usable. Any other error
 // means that it cannot be served.
-func (o *Inspector) Protocol() (compiled.SniffedProtocol, error) {
+func (o *Inspector) DetectProtocol() (compiled.SniffedProtocol, error) {
 	for {
 		if p, done := classifyProtocol(o.buf); done {
 			return p, nil
 		}
-		if len(o.buf) >= maxFirstLine {
+		if len(o.buf) >= maxFirstLineBytes {
 			return compiled.UnknownProtocol, errFirstLineTooLong
 		}
 		if err := o.readMore(); err != nil {
@@ -98,7 +98,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	switch {
 	case len(words) < 2:
 		return compiled.UnknownProtocol, true
-	case isOtherVersion(words[len(words)-1]):
+	case isNonHTTP11Version(words[len(words)-1]):
 		return compiled.HTTP10, true
 	case len(words[len(words)-1]) >= 5 && bytes.EqualFold(words[len(words)-1][:5], []byte("HTTP/")):
 		return compiled.HTTP11, true
@@ -109,7 +109,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 }
 
 // isOtherVersion reports whether w is an HTTP version other than HTTP/1.1.
-func isOtherVersion(w []byte) bool {
+func isNonHTTP11Version(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"
 }

@@ -25,8 +25,8 @@ func (c *chunkedConn) Read(p []byte) (int, error) { return c.r.Read(p[:min(len(p
 
 func detectProtocol(in string, readSize int) (compiled.SniffedProtocol, []byte, error) {
 	o := NewInspector(&chunkedConn{r: bytes.NewReader([]byte(in)), readSize: readSize}, 0)
-	p, err := o.Protocol()
-	return p, o.Bytes(), err
+	p, err := o.DetectProtocol()
+	return p, o.BufferedBytes(), err
 }
 
 // TestProtocolMatchesEnvoy verifies that the detected protocol matches the
@@ -98,7 +98,7 @@ func FuzzProtocol(f *testing.F) {
 				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, readSize, p)
 			}
 		}
-		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLine))); err == nil &&
+		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLineBytes))); err == nil &&
 			isMethod(r.Method) &&
 			(whole == compiled.UnknownProtocol ||
 				whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {

@@ -17,21 +17,21 @@ const (
 	// firstCheckBytes is the number of bytes that a socket transfers before its
 	// buffer counts against the budget. Sockets that carry only small messages
 	// never cost a system call.
-	firstCheckBytes = 16 << 10
+	bytesBeforeFirstCheck = 16 << 10
 	// maxCheckBytes is the maximum number of bytes transferred between two
 	// checks of a buffer. The kernel at most doubles a buffer per round trip,
 	// so it cannot grow far in that time.
-	maxCheckBytes = 256 << 10
+	maxBytesBetweenChecks = 256 << 10
 	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
 	// about ten Ethernet segments.
 	minBufferSize = 16 << 10
 	// minSegments is the minimum number of TCP segments that a buffer must
 	// hold, which matters on links with large segments. If the window is
 	// smaller than a segment, the sender pauses for 200 ms before each one.
-	minSegments = 4
+	minTCPSegments = 4
 	// sweepInterval is the minimum time between scans for idle buffers, which
 	// take one system call per socket.
-	sweepInterval = time.Second
+	idleSweepInterval = time.Second
 )
 
 // A Budget limits the total size of the buffers of busy sockets. The total can
@@ -42,7 +42,7 @@ type Budget struct {
 
 	mu          sync.Mutex
 	busyBuffers map[*Buffer]int64 // size of each counted buffer
-	total       int64
+	totalBytes  int64
 	lastSweep   time.Time
 }
 
@@ -53,10 +53,10 @@ func NewBudget(limit func() int64) *Budget {
 
 // Total returns the total size, in bytes, of the buffers that count against the
 // budget.
-func (b *Budget) Total() int64 {
+func (b *Budget) TotalBytes() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.total
+	return b.totalBytes
 }
 
 // A Direction selects the receive buffer or the send buffer of a socket.
@@ -92,7 +92,7 @@ type kernelBuffer interface {
 	// setSize also turns automatic tuning off.
 	setSize(bytes int64)
 	// autotune turns automatic tuning back on, and reports whether that worked.
-	autotune() bool
+	enableAutotuning() bool
 }
 
 // Track starts tracking one buffer of a socket. It returns nil if b is nil or
@@ -102,7 +102,7 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	if b == nil || kernel == nil {
 		return nil
 	}
-	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: firstCheckBytes}
+	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: bytesBeforeFirstCheck}
 }
 
 // Transferred records that n bytes were read or written. Calls for one Buffer
@@ -120,24 +120,24 @@ func (f *Buffer) Transferred(n int) {
 // again when the budget allows.
 func (f *Buffer) resizeIfNeeded() {
 	size := f.kernel.size()
-	allowed, scarce := f.budget.charge(f, size, max(minBufferSize, minSegments*f.kernel.segmentSize()))
+	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minTCPSegments*f.kernel.segmentSize()))
 	switch {
 	case scarce && (!f.autotuneOff || allowed != size):
 		f.kernel.setSize(allowed)
 		f.autotuneOff = true
 	case !scarce && f.autotuneOff:
-		if f.autotuneOff = !f.kernel.autotune(); f.autotuneOff {
+		if f.autotuneOff = !f.kernel.enableAutotuning(); f.autotuneOff {
 			f.kernel.setSize(min(2*size, allowed)) // Linux before 5.14 cannot undo setSize
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
-	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, firstCheckBytes), maxCheckBytes))
+	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstCheck), maxBytesBetweenChecks))
 }
 
 // charge counts f, whose buffer has the given size, against the budget. It
 // returns the size that the buffer may have, and whether that size must be
 // enforced. An enforced size is at least floor.
-func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
+func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if f.closed {
@@ -147,31 +147,31 @@ func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce boo
 	f.lastCheck = now
 	// A buffer can double before its next check, so there must be room for
 	// that.
-	if b.total-b.busyBuffers[f]+2*size > limit {
-		b.sweepLocked(now)
+	if b.totalBytes-b.busyBuffers[f]+2*size > limit {
+		b.sweepIdleBuffersLocked(now)
 	}
-	others := b.total - b.busyBuffers[f]
+	others := b.totalBytes - b.busyBuffers[f]
 	b.busyBuffers[f] = size
 	allowed, scarce = limit-others, others+2*size > limit
 	if scarce {
 		allowed = max(min(allowed, limit/int64(len(b.busyBuffers)))&^(minBufferSize-1), floor)
 		b.busyBuffers[f] = allowed
 	}
-	b.total = others + b.busyBuffers[f]
+	b.totalBytes = others + b.busyBuffers[f]
 	return allowed, scarce
 }
 
 // sweepLocked stops counting buffers that are idle and empty, such as those of
 // pooled connections. They count again when data moves. The caller must hold
 // b.mu.
-func (b *Budget) sweepLocked(now time.Time) {
-	if now.Sub(b.lastSweep) < sweepInterval {
+func (b *Budget) sweepIdleBuffersLocked(now time.Time) {
+	if now.Sub(b.lastSweep) < idleSweepInterval {
 		return
 	}
 	b.lastSweep = now
 	for f, size := range b.busyBuffers {
-		if now.Sub(f.lastCheck) >= sweepInterval && f.kernel.isEmpty() {
-			b.total -= size
+		if now.Sub(f.lastCheck) >= idleSweepInterval && f.kernel.isEmpty() {
+			b.totalBytes -= size
 			delete(b.busyBuffers, f)
 		}
 	}
@@ -187,6 +187,6 @@ func (f *Buffer) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.closed = true
-	b.total -= b.busyBuffers[f]
+	b.totalBytes -= b.busyBuffers[f]
 	delete(b.busyBuffers, f)
 }

@@ -13,15 +13,15 @@ type fakeBuffer struct {
 	fixed, empty bool
 }
 
-func (k *fakeBuffer) size() int64         { return k.bytes }
-func (k *fakeBuffer) segmentSize() int64  { return 1448 }
-func (k *fakeBuffer) isEmpty() bool       { return k.empty }
-func (k *fakeBuffer) setSize(bytes int64) { k.bytes, k.fixed = bytes, true }
-func (k *fakeBuffer) autotune() bool      { k.fixed = false; return true }
+func (k *fakeBuffer) size() int64            { return k.bytes }
+func (k *fakeBuffer) segmentSize() int64     { return 1448 }
+func (k *fakeBuffer) isEmpty() bool          { return k.empty }
+func (k *fakeBuffer) setSize(bytes int64)    { k.bytes, k.fixed = bytes, true }
+func (k *fakeBuffer) enableAutotuning() bool { k.fixed = false; return true }
 
 func (k *fakeBuffer) transfer(f *Buffer) {
 	for range 10 {
-		if f.Transferred(maxCheckBytes); !k.fixed {
+		if f.Transferred(maxBytesBetweenChecks); !k.fixed {
 			k.bytes = min(2*k.bytes, 4<<20)
 		}
 	}
@@ -29,7 +29,7 @@ func (k *fakeBuffer) transfer(f *Buffer) {
 
 func newDownload(b *Budget) (*Buffer, *fakeBuffer) {
 	k := &fakeBuffer{bytes: 128 << 10}
-	f := &Buffer{budget: b, kernel: k, bytesUntilCheck: firstCheckBytes}
+	f := &Buffer{budget: b, kernel: k, bytesUntilCheck: bytesBeforeFirstCheck}
 	k.transfer(f)
 	return f, k
 }
@@ -67,8 +67,8 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.Transferred(maxCheckBytes); b.Total() != 0 {
-		t.Errorf("%d bytes are counted after all sockets were closed", b.Total())
+	if last.Transferred(maxBytesBetweenChecks); b.TotalBytes() != 0 {
+		t.Errorf("%d bytes are counted after all sockets were closed", b.TotalBytes())
 	}
 }
 
@@ -82,7 +82,7 @@ func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
 			_, k := newDownload(b)
 			k.empty = true
 		}
-		time.Sleep(sweepInterval)
+		time.Sleep(idleSweepInterval)
 		if _, k := newDownload(b); k.fixed {
 			t.Errorf("the new download has the buffer %+v, want automatic tuning", k)
 		}

@@ -21,18 +21,18 @@ func newKernelBuffer(socket syscall.RawConn, d Direction) kernelBuffer {
 }
 
 // control calls f with the socket's descriptor, unless the socket is closed.
-func (b *linuxBuffer) control(f func(fd int)) {
+func (b *linuxBuffer) withFD(f func(fd int)) {
 	_ = b.socket.Control(func(fd uintptr) { f(int(fd)) })
 }
 
 func (b *linuxBuffer) size() int64 {
 	size := 0
-	b.control(func(fd int) { size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, b.sizeOption) })
+	b.withFD(func(fd int) { size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, b.sizeOption) })
 	return int64(size)
 }
 
 func (b *linuxBuffer) segmentSize() (size int64) {
-	b.control(func(fd int) {
+	b.withFD(func(fd int) {
 		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 			size = int64(max(info.Snd_mss, info.Rcv_mss))
 		}
@@ -42,17 +42,17 @@ func (b *linuxBuffer) segmentSize() (size int64) {
 
 func (b *linuxBuffer) isEmpty() bool {
 	queued := 0
-	b.control(func(fd int) { queued, _ = unix.IoctlGetInt(fd, b.queueIoctl) })
+	b.withFD(func(fd int) { queued, _ = unix.IoctlGetInt(fd, b.queueIoctl) })
 	return queued == 0
 }
 
 func (b *linuxBuffer) setSize(bytes int64) {
 	// Linux doubles the value, to leave room for its own bookkeeping.
-	b.control(func(fd int) { _ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, b.sizeOption, int(bytes/2)) })
+	b.withFD(func(fd int) { _ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, b.sizeOption, int(bytes/2)) })
 }
 
-func (b *linuxBuffer) autotune() (ok bool) {
-	b.control(func(fd int) {
+func (b *linuxBuffer) enableAutotuning() (ok bool) {
+	b.withFD(func(fd int) {
 		locks, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK)
 		ok = err == nil && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks&^b.lockBit) == nil
 	})

@@ -11,7 +11,7 @@ import (
 // passes through. A ClientHello that is incomplete timeout after its first byte
 // counts as unreadable; 0 means no limit. WatchHello must be called before
 // Serve, which then requires a non-nil [sniff.Inspector].
-func (s *Session) WatchHello(timeout time.Duration) {
+func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = unlimitedHelloTimeout
 	}
@@ -36,16 +36,16 @@ func (s *Session) inspectHello(o *sniff.Inspector) {
 		return // the next read returns the same error
 	}
 	o.SetTimeout(s.helloTimeout)
-	h, err := o.Hello()
+	h, err := o.ReadClientHello()
 	if err != nil || h.Kind == sniff.NotTLS {
 		return
 	}
 	s.serverName.Store(&h.ServerName)
-	s.checkMu.Lock()
-	s.info.RequestedServerName, s.info.UnreadableHello = h.ServerName, h.Kind == sniff.Unreadable
-	s.checkMu.Unlock()
-	chain, _ := s.chains.Current()
-	if checkChain(chain) != nil || !chain.ReadsServerName {
+	s.recheckMu.Lock()
+	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
+	s.recheckMu.Unlock()
+	chain, _ := s.chainResolver.Current()
+	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
 		// It still applies while the session drains.
 		chain = s.admittedChain
 	}
@@ -54,9 +54,9 @@ func (s *Session) inspectHello(o *sniff.Inspector) {
 	}
 	if d := s.runFilters(chain); d != nil {
 		ended := *d
-		s.checkMu.Lock()
-		ended.Authz = s.info.Authz
-		s.checkMu.Unlock()
+		s.recheckMu.Lock()
+		ended.Authz = s.connInfo.Authz
+		s.recheckMu.Unlock()
 		s.abort(&ended)
 	}
 }
@@ -69,7 +69,7 @@ func (s *Session) recordDeniedServerName(o *sniff.Inspector, chain *compiled.Cha
 		return
 	}
 	o.SetTimeout(time.Second)
-	if h, err := o.Hello(); err == nil {
+	if h, err := o.ReadClientHello(); err == nil {
 		s.rec.RequestedServerName = h.ServerName
 	}
 }

@@ -44,7 +44,7 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, nil)
 		s.rec.Start = time.Now()
 		_, _, _, err := s.connect(&compiled.TCPProxy{ConnectAttempts: 2}, c)
-		if err == nil || errors.Is(err, cluster.ErrOverflow) {
+		if err == nil || errors.Is(err, cluster.ErrCircuitBreakerOverflow) {
 			t.Errorf("not refused, but %v", err)
 		}
 		_ = remote.Close()

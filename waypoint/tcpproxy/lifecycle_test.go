@@ -399,8 +399,8 @@ func TestSessionRecordAndReports(t *testing.T) {
 func TestFailuresAreLogged(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
-		if m.startSession(); m.env.FailureLog.Counts()[failures.NoEndpoints] != 1 || m.records[0].Service != nil {
-			m.t.Errorf("%v of %+v", m.env.FailureLog.Counts(), m.records[0])
+		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 || m.records[0].Service != nil {
+			m.t.Errorf("%v of %+v", m.env.FailureLog.CountsByCause(), m.records[0])
 		}
 	})
 }
@@ -439,7 +439,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
 		}
-		if s.abort(&idleTimeoutReached); down.resets != 1 || s.endReason != nil {
+		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.endReason != nil {
 			t.Error("it ends twice")
 		}
 	}

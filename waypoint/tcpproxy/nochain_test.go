@@ -24,7 +24,7 @@ func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c
 func TestChainRemovedBeforeServe(t *testing.T) {
 	env := &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}
-	env.NewSession(down, &filter.Conn{}, chainFunc(func() *compiled.Chain { return nil })).Serve(nil)
+	env.NewSession(down, &filter.Conn{}, chainResolverFunc(func() *compiled.Chain { return nil })).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(), env.Stats.Active.Load())
 	}

@@ -132,7 +132,7 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 		"… as long as it likes": {reads: true, input: good, pause: time.Hour, named: "good.example"},
 		"… or too long": {
 			reads: true, within: 5 * time.Second, input: good, pause: 6 * time.Second,
-			log: "after 1m5s - tls_hello_unreadable, bad_request " + unreadableHello.Reason,
+			log: "after 1m5s - tls_hello_unreadable, bad_request " + reasonUnreadableHello.Reason,
 		},
 		"… which logs put up with": {within: 5 * time.Second, input: good, pause: 6 * time.Second},
 	} {

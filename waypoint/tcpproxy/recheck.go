@@ -19,8 +19,8 @@ type ChainResolver interface {
 // removed, the session is reset after the drain time. Recheck runs no filter,
 // and is safe for concurrent use.
 func (s *Session) Recheck() {
-	s.checkMu.Lock()
-	defer s.checkMu.Unlock()
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
 	s.mu.Lock()
 	over, way := s.closed, s.dialGeneration
 	s.mu.Unlock()
@@ -28,13 +28,13 @@ func (s *Session) Recheck() {
 	if over || s.admittedChain == nil {
 		return
 	}
-	chain, tunnel := s.chains.Current()
-	result, reason := s.compareLocked(chain)
-	switch result = result.Or(tunnel); {
+	chain, tunnel := s.chainResolver.Current()
+	result, reason := s.compareChainLocked(chain)
+	switch result = result.MoreSevere(tunnel); {
 	case result.Action == recheck.Deny:
 		s.abort(result.Denial)
-	case !way.AllowsLongLived():
-		s.abort(&upstreamTLSChanged)
+	case !way.AllowsLongLivedStreams():
+		s.abort(&reasonUpstreamTLSChanged)
 	case result.Action == recheck.Drain:
 		s.drainTimer.Start(s.env.DrainTime, func() { s.abort(reason) })
 	default:
@@ -44,22 +44,22 @@ func (s *Session) Recheck() {
 
 // compareLocked compares chain with the one that admitted the session. reason
 // is logged if the session is still open after the drain time.
-func (s *Session) compareLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
-	if d := checkChain(chain); d != nil {
+func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
+	if d := validateTCPChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d
 	}
-	if chain.ReadsServerName && s.info.UnreadableHello {
-		return recheck.Result{Action: recheck.Deny, Denial: &unreadableHello}, nil
+	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
+		return recheck.Result{Action: recheck.Deny, Denial: &reasonUnreadableHello}, nil
 	}
 	if chain != s.checkedChain {
-		s.checkedChain, s.result = chain, recheck.Connection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.info)
+		s.checkedChain, s.recheckResult = chain, recheck.Connection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
-	return s.result, &drainTimeExpired
+	return s.recheckResult, &reasonDrainTimeExpired
 }
 
 // stopDrain stops the drain timer of a session that has ended.
 func (s *Session) stopDrain() {
-	s.checkMu.Lock()
-	defer s.checkMu.Unlock()
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
 	s.drainTimer.Stop()
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // chainFunc is a [ChainResolver] for a tunnel that no push affects.
-type chainFunc func() *compiled.Chain
+type chainResolverFunc func() *compiled.Chain
 
-func (f chainFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
+func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
 
 // fixedPolicy is an RBAC filter with a constant decision.
 type fixedPolicy struct{ telemetry.Verdict }
@@ -38,14 +38,14 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 
 // planOf returns the recheck plan for filters. It treats every filter that is
 // not a policy as a guard. A filter's address identifies its configuration.
-func planOf(filters ...filter.Network) *recheck.Plan {
-	plan := new(recheck.Plan)
+func recheckPlanFor(filters ...filter.Network) *recheck.FilterPlan {
+	plan := new(recheck.FilterPlan)
 	for _, f := range filters {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
 		if p, ok := f.(filter.Policy); ok {
-			plan.AddPolicy(recheck.Key(sum[:]), p)
+			plan.AddPolicy(recheck.FilterConfigKey(sum[:]), p)
 		} else {
-			plan.AddGuard(recheck.Key(sum[:]))
+			plan.AddRejectingFilter(recheck.FilterConfigKey(sum[:]))
 		}
 	}
 	return plan

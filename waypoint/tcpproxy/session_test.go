@@ -46,14 +46,14 @@ func (e *pipeConn) Close() error {
 
 // An echoEnv is a dialer for an echo server that closes when its client does.
 // It also serves as the chain's filter and access log.
-type echoEnv struct {
+type echoServerFixture struct {
 	dialCount, reportCount int
 	denies                 bool
 	lastRecord             telemetry.Record
 	logCount               int
 }
 
-func (w *echoEnv) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+func (w *echoServerFixture) DialContext(_ context.Context, _, address string) (net.Conn, error) {
 	if address == "10.0.0.3:80" { // this server fails after its first read
 		local, remote := newPipePair()
 		go func() {
@@ -74,16 +74,16 @@ func (w *echoEnv) DialContext(_ context.Context, _, address string) (net.Conn, e
 	return local, nil
 }
 
-func (w *echoEnv) Name() string { return "gate" }
-func (w *echoEnv) Connect(*filter.Conn) *filter.Denial {
+func (w *echoServerFixture) Name() string { return "gate" }
+func (w *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
 	if w.denies {
 		return &filter.Denial{Details: "denied by policy"}
 	}
 	return nil
 }
-func (w *echoEnv) Interval() time.Duration                       { return 25 * time.Second }
-func (w *echoEnv) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
-func (w *echoEnv) Log(r *telemetry.Record)                       { w.lastRecord, w.logCount = *r, w.logCount+1 }
+func (w *echoServerFixture) Interval() time.Duration                       { return 25 * time.Second }
+func (w *echoServerFixture) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
+func (w *echoServerFixture) Log(r *telemetry.Record)                       { w.lastRecord, w.logCount = *r, w.logCount+1 }
 
 // newTestCluster returns a cluster with the given endpoints that allows one
 // connection.
@@ -99,7 +99,7 @@ func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	return c
 }
 
-func (w *echoEnv) newEnv() *Env {
+func (w *echoServerFixture) newEnv() *Env {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
@@ -129,7 +129,7 @@ func TestSessionEndAndLog(t *testing.T) {
 		name    string
 		chain   *compiled.Chain
 		denies  bool
-		client  func(*testing.T, *pipeConn, *echoEnv, *Session) // if nil, the client only waits
+		client  func(*testing.T, *pipeConn, *echoServerFixture, *Session) // if nil, the client only waits
 		details string
 		flag    telemetry.Flag
 		lasts   time.Duration
@@ -139,7 +139,7 @@ func TestSessionEndAndLog(t *testing.T) {
 		{name: "the client ends, and hears the rest", chain: &compiled.Chain{
 			TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
 		}, bytes: 4, reports: 2,
-			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
+			client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) {
 				go func() {
 					_, _ = c.Write([]byte("word"))
 					_ = c.CloseWrite()
@@ -156,7 +156,7 @@ func TestSessionEndAndLog(t *testing.T) {
 			name: "idle after a word", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute},
 			}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
-			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
+			client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) {
 				time.Sleep(30 * time.Second)
 				checkEcho(t, c)
 			},
@@ -165,7 +165,7 @@ func TestSessionEndAndLog(t *testing.T) {
 			name: "too long", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, MaxDuration: time.Minute},
 			}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4,
-			reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) { checkEcho(t, c) },
+			reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) { checkEcho(t, c) },
 		},
 		{
 			name: "policy denies it", chain: &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true,
@@ -199,7 +199,7 @@ func TestSessionEndAndLog(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &echoEnv{denies: tt.denies}
+				w := &echoServerFixture{denies: tt.denies}
 				env := w.newEnv()
 				m := env.Clusters
 				defer m.Close()
@@ -207,7 +207,7 @@ func TestSessionEndAndLog(t *testing.T) {
 				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.Network{w}, []filter.AccessLog{w}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
-					chainFunc(func() *compiled.Chain { return tt.chain }))
+					chainResolverFunc(func() *compiled.Chain { return tt.chain }))
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
@@ -272,7 +272,7 @@ func TestClustersArePickedByWeight(t *testing.T) {
 // TestInspectedBytesReachServer verifies that the bytes read during protocol
 // detection are forwarded to the server.
 func TestInspectedBytesReachServer(t *testing.T) {
-	env := (&echoEnv{}).newEnv()
+	env := (&echoServerFixture{}).newEnv()
 	defer env.Clusters.Close()
 	local, client := newPipePair()
 	received := make(chan string, 1)
@@ -288,7 +288,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	if err := o.WaitForData(); err != nil {
 		t.Fatal(err)
 	}
-	s := env.NewSession(down, &filter.Conn{}, chainFunc(func() *compiled.Chain {
+	s := env.NewSession(down, &filter.Conn{}, chainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))
 	s.Serve(o)
@@ -299,14 +299,14 @@ func TestInspectedBytesReachServer(t *testing.T) {
 
 // A deferringFilter is a network filter that adds a deferred check to each
 // connection.
-type deferringFilter struct {
+type deferredCheckFilter struct {
 	name      string
 	result    *filter.Denial
 	callCount int
 }
 
-func (a *deferringFilter) Name() string { return a.name }
-func (a *deferringFilter) Connect(c *filter.Conn) *filter.Denial {
+func (a *deferredCheckFilter) Name() string { return a.name }
+func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 	if !slices.Contains(c.PassedChecks, a.name) {
 		c.PendingChecks = append(c.PendingChecks,
 			filter.DeferredCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
@@ -322,12 +322,12 @@ func (a *deferringFilter) Connect(c *filter.Conn) *filter.Denial {
 // session is closed.
 func TestDeferredChecksGateSession(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {Details: "said no"}} {
-		env := (&echoEnv{}).newEnv()
+		env := (&echoServerFixture{}).newEnv()
 		local, _ := newPipePair()
-		first, second := &deferringFilter{name: "first"}, &deferringFilter{name: "second", result: result}
+		first, second := &deferredCheckFilter{name: "first"}, &deferredCheckFilter{name: "second", result: result}
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
-			chainFunc(func() *compiled.Chain { return chain }))
+			chainResolverFunc(func() *compiled.Chain { return chain }))
 		s.Serve(nil) // if admitted, it fails with no cluster
 		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
@@ -338,7 +338,7 @@ func TestDeferredChecksGateSession(t *testing.T) {
 				t.Errorf("the same questions once more: %+v", d)
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
-				NetworkFilters: []filter.Network{&deferringFilter{name: "third"}}}); d == nil ||
+				NetworkFilters: []filter.Network{&deferredCheckFilter{name: "third"}}}); d == nil ||
 				d.Details != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}
@@ -351,7 +351,7 @@ func TestDeferredChecksGateSession(t *testing.T) {
 // ClientHello is rejected only if a policy matches on the server name.
 func TestUnreadableHelloDeniedOnlyBySNIPolicy(t *testing.T) {
 	for _, reads := range []bool{false, true} {
-		s := (&Env{}).NewSession(nil, &filter.Conn{UnreadableHello: true}, nil)
+		s := (&Env{}).NewSession(nil, &filter.Conn{UnreadableClientHello: true}, nil)
 		if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{}, ReadsServerName: reads}); (d != nil) != reads {
 			t.Errorf("a policy asks for the name: %t, %+v", reads, d)
 		}
@@ -361,12 +361,12 @@ func TestUnreadableHelloDeniedOnlyBySNIPolicy(t *testing.T) {
 // TestUpstreamErrorIsLoggedAsFailure verifies that an upstream error while the
 // client is still sending is recorded as an endpoint failure.
 func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
-	w := &echoEnv{}
+	w := &echoServerFixture{}
 	env := w.newEnv()
 	defer env.Clusters.Close()
 	local, client := newPipePair()
 	go func() { _, _ = client.Write([]byte("word")) }()
-	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainFunc(func() *compiled.Chain {
+	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{
 			TCP: &compiled.TCPProxy{
 				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLog{w},

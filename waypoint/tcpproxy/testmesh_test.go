@@ -212,7 +212,7 @@ func (m *testMesh) pushCluster() {
 
 // setFilters activates a chain with the given network filters, and returns it.
 func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
-	c := &compiled.Chain{Name: "chain", TCP: m.tcp, NetworkFilters: list, NetworkPlan: planOf(list...)}
+	c := &compiled.Chain{Name: "chain", TCP: m.tcp, NetworkFilters: list, NetworkPlan: recheckPlanFor(list...)}
 	m.chain.Store(c)
 	return c
 }
@@ -222,11 +222,11 @@ func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
 func (m *testMesh) startSession() {
 	m.pushCluster()
 	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.Conn) {
-		m.session = m.env.NewSession(down, &m.info, chainFunc(m.chain.Load))
+		m.session = m.env.NewSession(down, &m.info, chainResolverFunc(m.chain.Load))
 		var o *sniff.Inspector
 		if m.helloTimeout != nil {
 			o = sniff.NewInspector(down, time.Millisecond)
-			m.session.WatchHello(*m.helloTimeout)
+			m.session.EnableHelloInspection(*m.helloTimeout)
 		}
 		m.session.Serve(o)
 	}), h2.Options{})

@@ -24,18 +24,18 @@ import (
 
 // newAcceptor returns the acceptor for the port's HBONE connections. Its
 // callbacks use the configuration that is active when they are called.
-func (p *port) newAcceptor() *hbone.Acceptor {
+func (p *listenerPort) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
 		ShouldShed:       p.shouldShed,
-		OnHandshakeError: p.server.OnHandshakeError, OnParked: p.server.GC.RecordParked, Limit: &p.server.ConnLimit,
+		OnHandshakeError: p.server.OnHandshakeError, OnTunnelsParked: p.server.GC.RecordParkedTunnels, Limit: &p.server.ConnLimit,
 		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
 }
 
 // currentListener returns the port's listener in the active configuration. If
 // the listener has been removed, it returns the last one that the port had.
-func (p *port) currentListener() *compiled.Listener {
+func (p *listenerPort) currentListener() *compiled.Listener {
 	for _, l := range p.server.ActiveConfig.Load().Listeners {
 		if slices.Contains(l.Addresses, p.addr) {
 			return l
@@ -44,7 +44,7 @@ func (p *port) currentListener() *compiled.Listener {
 	return p.lastListener.Load()
 }
 
-func (p *port) tlsConfig() (*tls.Config, error) {
+func (p *listenerPort) tlsConfig() (*tls.Config, error) {
 	l := p.currentListener()
 	switch {
 	case l == nil:
@@ -65,7 +65,7 @@ func (p *port) tlsConfig() (*tls.Config, error) {
 	return ctx.Config(), nil
 }
 
-func (p *port) h2Options() h2.Options {
+func (p *listenerPort) h2Options() h2.Options {
 	chain := p.ForNewRequest()
 	if chain == nil {
 		return p.server.H2
@@ -89,7 +89,7 @@ type hboneClient struct {
 
 // onConnOpened stores the addresses and TLS identities of c in c.Data, for use
 // by all CONNECT requests on the connection.
-func (p *port) onConnOpened(c *hbone.Conn) {
+func (p *listenerPort) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.Remote)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
 		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote,
@@ -107,18 +107,18 @@ func (p *port) onConnOpened(c *hbone.Conn) {
 			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
-	c.Data = info
+	c.UserData = info
 }
 
 // serveConnect serves one stream of an HBONE connection, which is normally a
 // CONNECT request.
-func (p *port) serveConnect(st *h2.Stream, c *hbone.Conn) {
+func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	chain := p.ForNewRequest()
 	if chain == nil {
 		st.Reset(message.InternalError) // no filter chain can serve the stream
 		return
 	}
-	info := &c.Data.(*hboneClient).Conn
+	info := &c.UserData.(*hboneClient).Conn
 	// Network filters may write filter state, so each CONNECT needs a copy.
 	if len(chain.NetworkFilters) > 0 {
 		info = info.Clone()
@@ -133,7 +133,7 @@ func (p *port) serveConnect(st *h2.Stream, c *hbone.Conn) {
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the filter
 // chain for CONNECT requests on the port, or nil if there is none.
-func (p *port) ForNewRequest() *compiled.Chain {
+func (p *listenerPort) ForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
 		return nil
@@ -145,7 +145,7 @@ func (p *port) ForNewRequest() *compiled.Chain {
 }
 
 // Current implements [exchange.ChainResolver].
-func (p *port) Current() (*compiled.Chain, recheck.Result) {
+func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 	return p.ForNewRequest(), recheck.Result{}
 }
 
@@ -156,9 +156,9 @@ func (p *port) Current() (*compiled.Chain, recheck.Result) {
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
 // the client may retry.
-func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
-	info := &c.Data.(*hboneClient).Conn
-	if p.server.FairShare.EvictFor(info.Remote) {
+func (p *listenerPort) shouldShed(c *hbone.Conn) (reject bool) {
+	info := &c.UserData.(*hboneClient).Conn
+	if p.server.FairShare.EvictTunnelFor(info.Remote) {
 		return false
 	}
 	p.server.ShedTunnels.Add(1)
@@ -172,7 +172,7 @@ func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
 	}
 	info.FillRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.FailureLog.Diagnose(&diagnosis.Case{Record: &r, Cause: failures.Overload})
+	p.server.FailureLog.Diagnose(&diagnosis.FailureCase{Record: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}
@@ -183,7 +183,7 @@ func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
 func (s *Server) listConnections() (all []memory.Connection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {
-			info := &c.Data.(*hboneClient).Conn
+			info := &c.UserData.(*hboneClient).Conn
 			all = append(all, memory.Connection{Client: info.PeerURISAN, Remote: info.Remote, Tunnels: c.H2()})
 		}
 	}

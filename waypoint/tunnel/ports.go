@@ -19,7 +19,7 @@ import (
 // A port is one bound address. Its listener configuration is looked up for each
 // connection, so that a push applies to new connections without a gap in
 // listening.
-type port struct {
+type listenerPort struct {
 	server   *Server
 	addr     netip.AddrPort
 	listener net.Listener
@@ -29,9 +29,9 @@ type port struct {
 	// configuration.
 	lastListener atomic.Pointer[compiled.Listener]
 
-	mu            sync.Mutex
-	plan          *recheck.Plan // of the HTTP filters for CONNECT requests
-	planChangedAt time.Time     // when the stages of plan last changed
+	mu                sync.Mutex
+	connectFilterPlan *recheck.FilterPlan // of the HTTP filters for CONNECT requests
+	planChangedAt     time.Time           // when the stages of plan last changed
 }
 
 // Bind opens and closes sockets to match the listeners of prog. It returns an
@@ -65,7 +65,7 @@ func (s *Server) Bind(prog *compiled.Config) error {
 	}
 	var failed error
 	for a, l := range wanted {
-		if s.portsByAddr[a] == nil && s.canServe(l) {
+		if s.portsByAddr[a] == nil && s.shouldBindListener(l) {
 			if err := s.listenLocked(a); err != nil {
 				failed = fmt.Errorf("listener %q: failed to listen on %s: %w", l.Name, a, err)
 				continue
@@ -81,7 +81,7 @@ func (s *Server) Bind(prog *compiled.Config) error {
 // canServe reports whether l should be bound now. It returns false only while
 // the listener is waiting for its certificates. A listener with unsupported
 // configuration is bound, so that connecting clients get an error.
-func (s *Server) canServe(l *compiled.Listener) bool {
+func (s *Server) shouldBindListener(l *compiled.Listener) bool {
 	if l.ConfigErr != nil || l.TLS == nil {
 		return true
 	}
@@ -96,7 +96,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	p := &port{server: s, addr: a, listener: l}
+	p := &listenerPort{server: s, addr: a, listener: l}
 	p.acceptor = p.newAcceptor()
 	s.portsByAddr[a], s.acceptors = p, append(s.acceptors, p.acceptor)
 	s.Log.Info("listening", "address", l.Addr().String())
@@ -109,7 +109,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 }
 
 // boundPorts returns the ports that are currently bound.
-func (s *Server) boundPorts() []*port {
+func (s *Server) boundPorts() []*listenerPort {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.portsByAddr))

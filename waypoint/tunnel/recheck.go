@@ -28,13 +28,13 @@ func (s *Server) Recheck() {
 
 // A configView is a tunnel's state under one compiled configuration. It is
 // immutable.
-type configView struct {
+type tunnelConfigView struct {
 	config *compiled.Config
 	// portChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
-	portChain, chain *compiled.Chain
+	connectChain, destinationChain *compiled.Chain
 	// result applies to everything that is in flight in the tunnel.
-	result recheck.Result
+	recheckResult recheck.Result
 
 	// The following fields concern new HTTP requests in the tunnel.
 
@@ -45,83 +45,83 @@ type configView struct {
 	needsAdmission bool
 	// deadline, if not nil, is when the tunnel stops accepting requests because
 	// a guard for CONNECT requests was added or changed.
-	deadline *time.Time
+	drainDeadline *time.Time
 }
 
 // Current implements [exchange.ChainResolver] and [tcpproxy.ChainResolver].
 func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
-	v := c.currentView()
-	return v.chain, v.result
+	v := c.currentConfigView()
+	return v.destinationChain, v.recheckResult
 }
 
 // ForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ForNewRequest() *compiled.Chain {
-	v := c.currentView()
+	v := c.currentConfigView()
 	if v.needsAdmission {
-		v = c.readmit()
+		v = c.rerunNetworkFilters()
 	}
-	if v.closed || v.deadline != nil && !time.Now().Before(*v.deadline) {
+	if v.closed || v.drainDeadline != nil && !time.Now().Before(*v.drainDeadline) {
 		return nil
 	}
-	return v.chain
+	return v.destinationChain
 }
 
 // currentView returns the view for the active configuration. It never waits for
 // a service.
-func (c *tunneledConn) currentView() *configView {
-	if v := c.view.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
+func (c *tunneledConn) currentConfigView() *tunnelConfigView {
+	if v := c.configView.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, last := c.server.ActiveConfig.Load(), c.view.Load()
+	p, last := c.server.ActiveConfig.Load(), c.configView.Load()
 	if last != nil && last.config == p {
 		return last
 	}
-	v := &c.firstView
+	v := &c.initialConfigView
 	if last != nil {
-		v = new(configView)
+		v = new(tunnelConfigView)
 	}
-	v.portChain = c.admission.Chains.ForNewRequest()
+	v.connectChain = c.admission.ChainResolver.ForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
-		if leaf := d.Lookup(c.authority, c.info.Local); leaf != nil {
-			v.chain = p.ServingChain(leaf.ForProtocol(c.protocol))
+		if leaf := d.Lookup(c.authority, c.connInfo.Local); leaf != nil {
+			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
 		}
 	}
-	if last != nil && last.portChain == v.portChain && last.chain == v.chain {
+	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
 		*v = *last
 	} else {
-		c.compareLocked(v)
+		c.compareChainsLocked(v)
 	}
 	v.config = p
-	c.view.Store(v)
+	c.configView.Store(v)
 	return v
 }
 
 // compareLocked fills in v by comparing its chains with the filters that the
 // tunnel has passed.
-func (c *tunneledConn) compareLocked(v *configView) {
-	if v.portChain == nil || v.portChain.ConfigErr != nil {
-		v.result, v.closed = recheck.Result{Action: recheck.Drain}, true
+func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
+	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
+		v.recheckResult, v.closed = recheck.Result{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.Connection(c.admission.NetworkPlan, v.portChain.NetworkPlan, c.admission.Conn)
+	network := recheck.Connection(c.admission.NetworkPlan, v.connectChain.NetworkPlan, c.admission.Conn)
 	if c.hasNetworkFilters(v) {
-		network = network.Or(recheck.Connection(c.networkPlan, v.chain.NetworkPlan, &c.info))
+		network = network.MoreSevere(recheck.Connection(c.networkFilterPlan, v.destinationChain.NetworkPlan, &c.connInfo))
 	}
-	request := c.admission.Recheck(v.portChain.HTTP)
-	v.result = network.Or(request)
-	v.closed = v.result.Action == recheck.Deny
+	request := c.admission.Recheck(v.connectChain.HTTP)
+	v.recheckResult = network.MoreSevere(request)
+	v.closed = v.recheckResult.Action == recheck.Deny
 	v.needsAdmission = !v.closed && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.deadline = new(c.admission.Chains.(*port).drainDeadline(v.portChain))
+		v.drainDeadline = new(c.admission.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
 	}
 }
 
 // hasNetworkFilters reports whether the tunnel is responsible for the network
 // filters of v.chain. A TCP session rechecks them itself.
-func (c *tunneledConn) hasNetworkFilters(v *configView) bool {
-	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.ConfigErr == nil
+func (c *tunneledConn) hasNetworkFilters(v *tunnelConfigView) bool {
+	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil && v.destinationChain.ConfigErr == nil
 }
 
 // readmit runs changed network filters for a new request in an open tunnel, and
@@ -130,43 +130,43 @@ func (c *tunneledConn) hasNetworkFilters(v *configView) bool {
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
-func (c *tunneledConn) readmit() *configView {
+func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 	c.admitMu.Lock()
 	defer c.admitMu.Unlock()
 	for {
-		v := c.currentView()
+		v := c.currentConfigView()
 		if !v.needsAdmission {
 			return v
 		}
-		outer, allowed := admitOnCopy(c.admission.Conn, c.admission.NetworkPlan, v.portChain)
-		inside := &c.info
+		outer, allowed := runFiltersOnConnCopy(c.admission.Conn, c.admission.NetworkPlan, v.connectChain)
+		inside := &c.connInfo
 		if allowed && c.hasNetworkFilters(v) {
-			inside, allowed = admitOnCopy(&c.info, c.networkPlan, v.chain)
+			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.networkFilterPlan, v.destinationChain)
 		}
-		next := &configView{config: v.config, portChain: v.portChain, chain: v.chain}
+		next := &tunnelConfigView{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
 		c.mu.Lock()
 		if allowed {
-			c.admission.Conn, c.admission.NetworkPlan = outer, v.portChain.NetworkPlan
+			c.admission.Conn, c.admission.NetworkPlan = outer, v.connectChain.NetworkPlan
 			if c.hasNetworkFilters(v) {
-				c.info.PassedChecks, c.networkPlan = inside.PassedChecks, v.chain.NetworkPlan
+				c.connInfo.PassedChecks, c.networkFilterPlan = inside.PassedChecks, v.destinationChain.NetworkPlan
 			}
-			c.compareLocked(next)
-			if !inside.State.Equal(&c.info.State) {
+			c.compareChainsLocked(next)
+			if !inside.State.Equal(&c.connInfo.State) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
-				next.result = next.result.Or(recheck.Result{Action: recheck.Drain})
+				next.recheckResult = next.recheckResult.MoreSevere(recheck.Result{Action: recheck.Drain})
 			}
 		} else {
-			next.result, next.closed = v.result, true
+			next.recheckResult, next.closed = v.recheckResult, true
 		}
-		c.view.Store(next)
+		c.configView.Store(next)
 		c.mu.Unlock()
 	}
 }
 
 // admitOnCopy runs the network filters of chain on a copy of conn, unless they
 // have the same guards as the plan that conn has passed.
-func admitOnCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
+func runFiltersOnConnCopy(conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
 	if recheck.SameStages(passed, chain.NetworkPlan) {
 		return conn, true
 	}
@@ -179,18 +179,18 @@ func admitOnCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain)
 // opened before the guards of chain took effect. An idle tunnel is not
 // rechecked until its next request, so the port remembers the time of the
 // change.
-func (p *port) drainDeadline(chain *compiled.Chain) time.Time {
+func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.SameStages(p.plan, chain.HTTP.RecheckPlan) {
-		p.plan, p.planChangedAt = chain.HTTP.RecheckPlan, time.Now()
+	if chain.ConfigErr == nil && !recheck.SameStages(p.connectFilterPlan, chain.HTTP.RecheckPlan) {
+		p.connectFilterPlan, p.planChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
 	return p.planChangedAt.Add(p.server.DrainTime)
 }
 
 // drainRejectedClients drains the HBONE connections whose handshake would fail
 // under the listener's current TLS settings.
-func (p *port) drainRejectedClients() {
+func (p *listenerPort) drainRejectedClients() {
 	l := p.currentListener()
 	if l == nil || l.TLS == nil {
 		return
@@ -203,7 +203,7 @@ func (p *port) drainRejectedClients() {
 	}
 	settings := ctx.VerifySettings()
 	for _, c := range p.acceptor.Conns() {
-		client := c.Data.(*hboneClient)
+		client := c.UserData.(*hboneClient)
 		if client.verifiedSettings == settings {
 			continue
 		}

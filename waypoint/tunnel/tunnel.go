@@ -85,20 +85,20 @@ type Server struct {
 	PendingConns hbone.PendingConnLimiter // connections without a stream, on all ports
 
 	mu          sync.Mutex
-	portsByAddr map[netip.AddrPort]*port
+	portsByAddr map[netip.AddrPort]*listenerPort
 	acceptors   []*hbone.Acceptor // includes closed ports that are draining
 	closed      bool
 
-	sessions    sync.Map // set of open *tcpproxy.Session
-	serverFirst serverFirstDetector
-	recheckMu   sync.Mutex
-	lastConnID  atomic.Uint64
+	sessions            sync.Map // set of open *tcpproxy.Session
+	serverFirstDetector serverFirstDetector
+	recheckMu           sync.Mutex
+	lastConnID          atomic.Uint64
 }
 
 // New returns a Server that is not listening yet; see [Server.Bind].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
-	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*port{}}
+	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listenerPort{}}
 	s.FairShare = memory.NewFairShare(s.listConnections)
 	o.Exchange.NewTunnelHandler = s.newTunnelHandler
 	return s
@@ -116,13 +116,13 @@ func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 // missing chain results in a 503. With protocol detection, the 200 is sent
 // first and the tunnel is then reset.
 func (s *Server) newTunnelHandler(
-	x *filter.Exchange, a *exchange.Admission, to *compiled.InternalListener,
+	x *filter.Exchange, a *exchange.TunnelAdmission, to *compiled.InternalListener,
 ) exchange.TunnelHandler {
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
 	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
-	in := &c.info
+	in := &c.connInfo
 	in.ID, in.Peer, in.TunnelStart = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
 	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
 	x.Conn.State.CopyShared(&x.State, &in.State)
@@ -167,8 +167,8 @@ func hasCanonicalPort(text string) bool {
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
 	server       *Server
-	admission    *exchange.Admission // of the CONNECT request
-	info         filter.Conn
+	admission    *exchange.TunnelAdmission // of the CONNECT request
+	connInfo     filter.Conn
 	listenerName string
 	authority    string
 	protocol     compiled.SniffedProtocol
@@ -186,10 +186,10 @@ type tunneledConn struct {
 	// involve calling a service. It is taken before mu.
 	admitMu sync.Mutex
 	// mu is held while a view is computed. It guards admission and networkPlan.
-	mu          sync.Mutex
-	networkPlan *recheck.Plan              // the network filters that an HTTP tunnel has passed
-	view        atomic.Pointer[configView] // nil until it is first needed
-	firstView   configView                 // saves an allocation while no push arrives
+	mu                sync.Mutex
+	networkFilterPlan *recheck.FilterPlan              // the network filters that an HTTP tunnel has passed
+	configView        atomic.Pointer[tunnelConfigView] // nil until it is first needed
+	initialConfigView tunnelConfigView                 // saves an allocation while no push arrives
 }
 
 // Serve implements [exchange.TunnelHandler].
@@ -197,19 +197,19 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	s, to, leaf := c.server, c.internalListener, c.protocolMatch
 	// A long-lived tunnel must not keep an old configuration alive.
 	c.internalListener, c.protocolMatch = nil, nil
-	port := c.info.Local.Port()
+	port := c.connInfo.Local.Port()
 	var o *sniff.Inspector
 	// Skip protocol detection if the chain does not depend on the protocol.
 	// Envoy inspects in that case too, which delays server-first protocols.
 	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
 		o = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
-			s.serverFirst.watch(s, c, leaf.ForProtocol(compiled.HTTP11))
+			s.serverFirstDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
-		c.protocol, err = o.Protocol()
+		c.protocol, err = o.DetectProtocol()
 		c.clientActive.Store(true)
-		if err != nil && !shouldContinueAfter(err, to) {
+		if err != nil && !canServeAfterSniffError(err, to) {
 			t.Reset(inspectionResetCode(err))
 			return
 		}
@@ -219,15 +219,15 @@ func (c *tunneledConn) Serve(t message.Conn) {
 		chain = s.ActiveConfig.Load().ServingChain(leaf.ForProtocol(c.protocol))
 	}
 	if chain == nil {
-		logNoChain(&c.info, to, s.FailureLog)
+		logNoChain(&c.connInfo, to, s.FailureLog)
 		t.Reset(message.ConnectError)
 		return
 	}
 	switch {
 	case chain.HTTP != nil:
-		s.serveHTTP(t, c, chain, o.Bytes())
+		s.serveHTTP(t, c, chain, o.BufferedBytes())
 	case chain.TCP != nil || chain.ConfigErr != nil:
-		session := s.TCP.NewSession(t, &c.info, c)
+		session := s.TCP.NewSession(t, &c.connInfo, c)
 		if to.InspectsTLS(port) {
 			if o == nil {
 				o = sniff.NewInspector(t, to.InspectTimeout)
@@ -235,14 +235,14 @@ func (c *tunneledConn) Serve(t message.Conn) {
 			// If only logs need the server name, read it as the ClientHello
 			// passes through instead of waiting for it.
 			if !chain.ReadsServerName {
-				session.WatchHello(to.InspectTimeout)
+				session.EnableHelloInspection(to.InspectTimeout)
 			} else if err := c.readClientHello(o); err != nil {
-				if !shouldContinueAfter(err, to) {
+				if !canServeAfterSniffError(err, to) {
 					t.Reset(inspectionResetCode(err))
 					return
 				}
 				// Policies are evaluated again if a ClientHello arrives later.
-				session.WatchHello(to.InspectTimeout)
+				session.EnableHelloInspection(to.InspectTimeout)
 			}
 		}
 		s.sessions.Store(session, nil)
@@ -255,7 +255,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 
 // shouldContinueAfter reports whether a connection is still served after its
 // inspection failed with err. It is then treated as neither HTTP nor TLS.
-func shouldContinueAfter(err error, to *compiled.InternalListener) bool {
+func canServeAfterSniffError(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
@@ -271,8 +271,8 @@ func inspectionResetCode(err error) message.ResetCode {
 // readClientHello reads the client's TLS ClientHello and stores its server name
 // in c.info.
 func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
-	h, err := o.Hello()
-	c.info.RequestedServerName, c.info.UnreadableHello = h.ServerName, h.Kind == sniff.Unreadable
+	h, err := o.ReadClientHello()
+	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
 	return err
 }
 
@@ -312,29 +312,29 @@ type nopResetNotifier struct{}
 func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
 
 func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
-	if d := runNetworkFilters(t, chain, &c.info); d != nil {
+	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
-			s.FailureLog.Diagnose(&diagnosis.Case{
-				Record: newConnRecord(&c.info, time.Now()), Cause: d.Cause, Detail: d.Reason,
+			s.FailureLog.Diagnose(&diagnosis.FailureCase{
+				Record: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause, Detail: d.Reason,
 			})
 		}
 		d.WaitDelay(t)
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.info.Admitted, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.networkPlan = true, chain.NetworkPlan
+	c.connInfo.Admitted, c.httpConn.Conn = true, t
+	c.carriesHTTP, c.networkFilterPlan = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
-		s.serverFirst.watch(s, c, chain)
+		s.serverFirstDetector.watchSilentClient(s, c, chain)
 		if c.awaitOrPark() {
 			return
 		}
 	}
-	s.serveCodec(c, chain.HTTP.Codec, prefix)
+	s.serveWithHTTPCodec(c, chain.HTTP.Codec, prefix)
 }
 
 // serveCodec determines the client's HTTP version and serves its requests.
-func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
+func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
 	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
 	switch {
 	case codec == hcmv3.HttpConnectionManager_HTTP2:
@@ -354,11 +354,11 @@ func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_C
 			return
 		}
 	}
-	c.httpConn = exchange.Connection{Conn: t, Info: &c.info, Chains: c, Prefix: prefix, HTTP2: isH2, H2Options: &s.H2}
+	c.httpConn = exchange.Connection{Conn: t, Info: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2, H2Options: &s.H2}
 	err := s.Exchange.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
-		s.Log.Debug("tunneled connection closed with an error", "local", c.info.Local.String(), "remote",
-			c.info.Remote.String(), "error", err)
+		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.Local.String(), "remote",
+			c.connInfo.Remote.String(), "error", err)
 	}
 }
 
@@ -401,7 +401,7 @@ func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.L
 	r := newConnRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	log.Diagnose(&diagnosis.Case{Record: r, Cause: failures.NoService, TunnelDst: in.Local, Listener: to})
+	log.Diagnose(&diagnosis.FailureCase{Record: r, Cause: failures.NoService, TunnelDst: in.Local, Listener: to})
 	for _, l := range to.AccessLogs {
 		l.Log(r)
 	}

@@ -94,7 +94,7 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				admission: &exchange.Admission{Chains: s.boundPorts()[0], Conn: &filter.Conn{}},
+				admission: &exchange.TunnelAdmission{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
 			}
 			if c.ForNewRequest() != open {
 				t.Fatal("the tunnel does not use its chain before the push")
@@ -102,9 +102,9 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 
 			guard := &externalGuard{denial: denial}
 			guarded := &compiled.Chain{
-				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.Plan{},
+				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.FilterPlan{},
 			}
-			guarded.NetworkPlan.AddGuard(recheck.Key{1})
+			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigKey{1})
 			activate(guarded)
 			if c.Current(); guard.calls != 0 {
 				t.Error("the recheck of in-flight requests called the service")
@@ -118,8 +118,8 @@ func TestAddedGuardChecksOpenTunnel(t *testing.T) {
 					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
 				}
 			}
-			if got := slices.Contains(c.info.PassedChecks, "guard"); got != (denial == nil) {
-				t.Errorf("passed checks = %q", c.info.PassedChecks)
+			if got := slices.Contains(c.connInfo.PassedChecks, "guard"); got != (denial == nil) {
+				t.Errorf("passed checks = %q", c.connInfo.PassedChecks)
 			}
 		})
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 //go:embed fields.txt
-var tableSource string
+var embeddedFieldsTxt string
 
 // A SupportClass specifies how the proxy handles an xDS field that is set.
 type SupportClass uint8
@@ -83,12 +83,12 @@ type Table struct {
 	ListedMessages map[string]bool
 	// securePrefixes lists the prefixes of message names whose unlisted fields
 	// fail closed.
-	securePrefixes []string
+	failClosedPrefixes []string
 }
 
 // Load returns the table. It parses fields.txt on the first call.
 var Load = sync.OnceValue(func() *Table {
-	t, err := parseTable(tableSource)
+	t, err := parseTable(embeddedFieldsTxt)
 	if err != nil {
 		panic(err) // the file is embedded and tested
 	}
@@ -129,7 +129,7 @@ func parseTable(text string) (*Table, error) {
 			}
 			t.ListedMessages[message] = true
 		case strings.HasPrefix(line, "secure |"):
-			t.securePrefixes = append(t.securePrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+			t.failClosedPrefixes = append(t.failClosedPrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
 		default:
@@ -219,7 +219,7 @@ func (t *Table) addRule(r *Rule) error {
 // list. Its class is FailClosed if message is security sensitive, and Reported
 // otherwise.
 func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
-	for _, p := range t.securePrefixes {
+	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {
 			return &Rule{
 				Path: path, Class: FailClosed,

@@ -20,7 +20,7 @@ type wrapperMessage[T any] interface {
 }
 
 // Or returns the value in w, or def if w is nil.
-func Or[T any, W wrapperMessage[T]](w W, def T) T {
+func ValueOr[T any, W wrapperMessage[T]](w W, def T) T {
 	var unset W
 	if w == unset {
 		return def
@@ -29,7 +29,7 @@ func Or[T any, W wrapperMessage[T]](w W, def T) T {
 }
 
 // Duration returns d as a time.Duration, or def if d is nil.
-func Duration(d *durationpb.Duration, def time.Duration) time.Duration {
+func DurationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 	if d == nil {
 		return def
 	}

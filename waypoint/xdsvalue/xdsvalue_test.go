@@ -11,10 +11,10 @@ import (
 )
 
 func TestZeroDiffersFromUnset(t *testing.T) {
-	if Or(wrapperspb.UInt32(0), 7) != 0 || Or((*wrapperspb.UInt32Value)(nil), 7) != 7 {
+	if ValueOr(wrapperspb.UInt32(0), 7) != 0 || ValueOr((*wrapperspb.UInt32Value)(nil), 7) != 7 {
 		t.Error("a number that is zero is not told from one that is not set")
 	}
-	if Duration(durationpb.New(0), time.Second) != 0 || Duration(nil, time.Second) != time.Second {
+	if DurationOr(durationpb.New(0), time.Second) != 0 || DurationOr(nil, time.Second) != time.Second {
 		t.Error("a duration that is zero is not told from one that is not set")
 	}
 }

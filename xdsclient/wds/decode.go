@@ -37,8 +37,8 @@ const (
 
 // The values that istiod implies when it omits a field.
 const (
-	defaultName        = "default"
-	defaultTrustDomain = "cluster.local"
+	defaultNamespaceOrAccount = "default"
+	defaultTrustDomain        = "cluster.local"
 )
 
 // Decode parses a serialized istio.workload.Workload. It follows protobuf's
@@ -59,8 +59,8 @@ func Decode(b []byte) (*Workload, error) {
 		return nil, errors.New("uid: must not be empty")
 	}
 	for field, value := range map[*string]string{
-		&w.Namespace:      defaultName,
-		&w.ServiceAccount: defaultName,
+		&w.Namespace:      defaultNamespaceOrAccount,
+		&w.ServiceAccount: defaultNamespaceOrAccount,
 		&w.TrustDomain:    defaultTrustDomain,
 	} {
 		if *field == "" {
@@ -179,7 +179,7 @@ func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, byt
 // strings each, and most of those strings are shorter than the overhead of an
 // allocation.
 type stringPacker struct {
-	parts [16]struct {
+	pendingFields [16]struct {
 		field *string
 		value []byte
 	}
@@ -190,19 +190,19 @@ func (t *stringPacker) add(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
-	for i := range t.parts[:t.count] {
-		if t.parts[i].field == field {
-			t.parts[i].value = value // the last occurrence wins
+	for i := range t.pendingFields[:t.count] {
+		if t.pendingFields[i].field == field {
+			t.pendingFields[i].value = value // the last occurrence wins
 			return nil
 		}
 	}
-	t.parts[t.count].field, t.parts[t.count].value = field, value
+	t.pendingFields[t.count].field, t.pendingFields[t.count].value = field, value
 	t.count++
 	return nil
 }
 
 func (t *stringPacker) pack() {
-	parts := t.parts[:t.count]
+	parts := t.pendingFields[:t.count]
 	size := 0
 	for _, p := range parts {
 		size += len(p.value)

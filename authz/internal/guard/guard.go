@@ -33,12 +33,12 @@ type Decision struct {
 	// DryRun is true if the request is allowed, but would be denied if the
 	// dry-run policies were enforced. Reason and Policy then describe that
 	// denial.
-	DryRun bool
+	DeniedByDryRun bool
 }
 
 // Message returns the log message for a denial or a dry-run denial.
-func (v *Decision) Message() string {
-	if v.DryRun {
+func (v *Decision) LogMessage() string {
+	if v.DeniedByDryRun {
 		return "request would be denied by a dry-run policy"
 	}
 	return "request denied"
@@ -88,7 +88,7 @@ func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	for _, r := range requests {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
 			out := Decision{
-				Allowed: true, DryRun: true,
+				Allowed: true, DeniedByDryRun: true,
 				Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxExplainedClauses)),
 			}
 			if !v.Source.IsZero() {
@@ -149,21 +149,21 @@ func ValidateSPIFFEID(identity string) error {
 }
 
 // PeerState is an [authz.FilterState] that contains only the client's identity.
-type PeerState string
+type IdentityFilterState string
 
 // FilterState implements [authz.FilterState].
-func (p PeerState) FilterState(key string) (string, bool) {
+func (p IdentityFilterState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
 // SetPeer sets the client's identity in r. An empty identity marks the client
 // as unknown.
-func SetPeer(r *authz.Request, identity string) {
+func SetPeerIdentity(r *authz.Request, identity string) {
 	if identity == "" {
 		r.PeerUnknown = true
 		return
 	}
-	r.FilterState = PeerState(identity)
+	r.FilterState = IdentityFilterState(identity)
 }
 
 // ClaimsMetadata returns the metadata for the claims of a verified token. It

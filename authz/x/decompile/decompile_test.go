@@ -42,10 +42,10 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 		}
 		text, _, _ := strings.Cut(rest, "\n-- ")
 		// The fixtures omit apiVersion and kind.
-		var sources []manifest.Source
+		var sources []manifest.SourceFile
 		for _, doc := range strings.Split(text, "\n---\n") {
 			if !strings.Contains(doc, "kind: RequestAuthentication") {
-				sources = append(sources, manifest.Source{
+				sources = append(sources, manifest.SourceFile{
 					Name: filepath.Base(file),
 					Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n" + doc),
 				})
@@ -90,10 +90,10 @@ func TestDecompileRoundTrip(t *testing.T) {
 			for _, p := range decompile.Policies(filters) {
 				policies++
 				got += len(p.RBAC)
-				gap := strings.Contains(p.Problem, "missing from this filter chain") && tcp
-				bad := strings.Contains(p.Problem, "provider is missing or invalid")
-				if p.Problem != "" && !gap && !bad {
-					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.Problem, formatRBAC(p.RBAC))
+				gap := strings.Contains(p.DecompileProblem, "missing from this filter chain") && tcp
+				bad := strings.Contains(p.DecompileProblem, "provider is missing or invalid")
+				if p.DecompileProblem != "" && !gap && !bad {
+					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.DecompileProblem, formatRBAC(p.RBAC))
 				}
 			}
 			if got != want {
@@ -134,10 +134,10 @@ func TestForeignRBACIsNotDecompiled(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		found := decompile.Policies([]decompile.Filter{{Rules: config.GetRules()}})
-		if len(found) != 1 || found[0].Problem == "" || found[0].Spec.GetRules() != nil {
+		if len(found) != 1 || found[0].DecompileProblem == "" || found[0].Spec.GetRules() != nil {
 			t.Errorf("%s: %+v", name, found)
 		} else {
-			t.Logf("%s: %s", name, found[0].Problem)
+			t.Logf("%s: %s", name, found[0].DecompileProblem)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 // condition key to the value, in policy notation, that would produce the
 // matcher. There are several entries if istiod generates the same matcher for
 // different fields.
-type valueByKey map[string]string
+type valueByConditionKey map[string]string
 
 // These constants hold the keys of the operation fields and other fixed strings
 // in istiod's output. The keys for hosts, methods and paths are not valid
@@ -68,26 +68,26 @@ func formatCIDR(c *corev3.CidrRange) (string, bool) {
 	return a.String(), true
 }
 
-func singleValue(key, value string, ok bool) valueByKey {
+func singleKeyValue(key, value string, ok bool) valueByConditionKey {
 	if !ok {
 		return nil
 	}
-	return valueByKey{key: value}
+	return valueByConditionKey{key: value}
 }
 
-func permissionValues(p *rbacv3.Permission) valueByKey {
+func permissionValues(p *rbacv3.Permission) valueByConditionKey {
 	switch r := p.GetRule().(type) {
 	case *rbacv3.Permission_Header:
 		value, ok := headerMatcherPattern(r.Header)
 		switch r.Header.GetName() {
 		case ":authority":
-			return singleValue(keyHost, value, ok)
+			return singleKeyValue(keyHost, value, ok)
 		case ":method":
-			return singleValue(keyMethod, value, ok)
+			return singleKeyValue(keyMethod, value, ok)
 		}
 	case *rbacv3.Permission_UrlPath:
 		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
-		return singleValue(keyPath, value, ok)
+		return singleKeyValue(keyPath, value, ok)
 	case *rbacv3.Permission_UriTemplate:
 		var t uritemplatev3.UriTemplateMatchConfig
 		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
@@ -99,19 +99,19 @@ func permissionValues(p *rbacv3.Permission) valueByKey {
 				parts[i] = "{" + part + "}"
 			}
 		}
-		return valueByKey{keyPath: strings.Join(parts, "/")}
+		return valueByConditionKey{keyPath: strings.Join(parts, "/")}
 	case *rbacv3.Permission_DestinationPort:
-		return valueByKey{keyPort: strconv.Itoa(int(r.DestinationPort))}
+		return valueByConditionKey{keyPort: strconv.Itoa(int(r.DestinationPort))}
 	case *rbacv3.Permission_DestinationIp:
 		value, ok := formatCIDR(r.DestinationIp)
-		return singleValue("destination.ip", value, ok)
+		return singleKeyValue("destination.ip", value, ok)
 	case *rbacv3.Permission_RequestedServerName:
 		value, ok := stringMatcherPattern(r.RequestedServerName)
-		return singleValue("connection.sni", value, ok)
+		return singleKeyValue("connection.sni", value, ok)
 	case *rbacv3.Permission_Metadata:
 		if path := metadataPath(r.Metadata); len(path) == 1 && !r.Metadata.GetInvert() {
 			value, ok := metadataValuePattern(r.Metadata.GetValue())
-			return singleValue("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
+			return singleKeyValue("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
 		}
 	}
 	return nil
@@ -143,7 +143,7 @@ var (
 	escapedCharPattern     = regexp.MustCompile(`\\(.)`)
 )
 
-func principalValues(p *rbacv3.Principal) valueByKey {
+func principalValues(p *rbacv3.Principal) valueByConditionKey {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_FilterState:
 		if id.FilterState.GetKey() == authz.PeerPrincipal {
@@ -151,13 +151,13 @@ func principalValues(p *rbacv3.Principal) valueByKey {
 		}
 	case *rbacv3.Principal_DirectRemoteIp:
 		value, ok := formatCIDR(id.DirectRemoteIp)
-		return singleValue("source.ip", value, ok)
+		return singleKeyValue("source.ip", value, ok)
 	case *rbacv3.Principal_RemoteIp:
 		value, ok := formatCIDR(id.RemoteIp)
-		return singleValue("remote.ip", value, ok)
+		return singleKeyValue("remote.ip", value, ok)
 	case *rbacv3.Principal_Header:
 		value, ok := headerMatcherPattern(id.Header)
-		return singleValue("request.headers["+id.Header.GetName()+"]", value, ok)
+		return singleKeyValue("request.headers["+id.Header.GetName()+"]", value, ok)
 	case *rbacv3.Principal_AndIds:
 		return requestPrincipalValues(id.AndIds.GetIds())
 	}
@@ -168,7 +168,7 @@ func principalValues(p *rbacv3.Principal) valueByKey {
 // namespaces, service accounts and trust domains. Whether names are
 // regexp-quoted depends on the istiod version. The quoting is always removed,
 // and the final round-trip check confirms the result.
-func identityValues(m *matcherv3.StringMatcher) valueByKey {
+func identityValues(m *matcherv3.StringMatcher) valueByConditionKey {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
 	}
@@ -176,28 +176,28 @@ func identityValues(m *matcherv3.StringMatcher) valueByKey {
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
 		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
-		return singleValue("source.principal", value, ok)
+		return singleKeyValue("source.principal", value, ok)
 	case *matcherv3.StringMatcher_Prefix:
 		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
-		out := singleValue("source.principal", value+"*", ok && value != "")
+		out := singleKeyValue("source.principal", value+"*", ok && value != "")
 		switch domain, end := strings.CutSuffix(value, "/"); {
 		case ok && value == "":
-			return valueByKey{"source.trustDomain": "*"}
+			return valueByConditionKey{"source.trustDomain": "*"}
 		case ok && end && !strings.Contains(domain, "/"):
 			out["source.trustDomain"] = domain
 		}
 		return out
 	case *matcherv3.StringMatcher_SafeRegex:
 		if expr == ".+" {
-			return valueByKey{"source.principal": "*"}
+			return valueByConditionKey{"source.principal": "*"}
 		}
 		if f := serviceAccountPattern.FindStringSubmatch(expr); f != nil {
-			return valueByKey{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
+			return valueByConditionKey{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
 		}
 		if f := namespacePattern.FindStringSubmatch(expr); f != nil {
-			return valueByKey{"source.namespace": plain(f[1])}
+			return valueByConditionKey{"source.namespace": plain(f[1])}
 		}
-		out := valueByKey{}
+		out := valueByConditionKey{}
 		if f := trustDomainPattern.FindStringSubmatch(expr); f != nil {
 			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
 				"$1")
@@ -212,7 +212,7 @@ func identityValues(m *matcherv3.StringMatcher) valueByKey {
 
 // requestPrincipalValues decodes a request principal from its issuer and
 // subject matchers.
-func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
+func requestPrincipalValues(ids []*rbacv3.Principal) valueByConditionKey {
 	if len(ids) != 2 {
 		return nil
 	}
@@ -231,13 +231,13 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
 	const key = "request.auth.principal"
 	switch {
 	case iss == "*" && sub == "*":
-		return valueByKey{key: "*"}
+		return valueByConditionKey{key: "*"}
 	case iss == "*" && strings.HasPrefix(sub, "*"):
-		return valueByKey{key: sub}
+		return valueByConditionKey{key: sub}
 	case sub == "*" && strings.HasSuffix(iss, "*"):
-		return valueByKey{key: iss}
+		return valueByConditionKey{key: iss}
 	}
-	return valueByKey{key: iss + "/" + sub}
+	return valueByConditionKey{key: iss + "/" + sub}
 }
 
 // claimValues decodes a condition on a JWT claim, for which istiod puts all

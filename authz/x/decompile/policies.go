@@ -32,7 +32,7 @@ type Policy struct {
 	istio.Policy
 	// Problem explains why the rules could not be recovered, in which case Spec
 	// has none. It is empty if compiling Spec produces the same RBAC.
-	Problem string
+	DecompileProblem string
 	// RBAC holds the original RBAC rules of the policy, keyed by name.
 	RBAC map[string]*rbacv3.Policy
 	// TCP is true if the policy was recovered from a network filter, which
@@ -68,7 +68,7 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
 				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {
-				p.Problem = "its name does not follow istiod's naming scheme"
+				p.DecompileProblem = "its name does not follow istiod's naming scheme"
 			}
 			byName[key] = p
 		}
@@ -80,10 +80,10 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider},
 			}
 			if source.Provider == "" {
-				p.Problem = "the RBAC configuration does not name its extension provider"
+				p.DecompileProblem = "the RBAC configuration does not name its extension provider"
 			}
 			if bad {
-				p.Problem = "its extension provider is missing or invalid, so istiod generated a DENY rule instead"
+				p.DecompileProblem = "its extension provider is missing or invalid, so istiod generated a DENY rule instead"
 			}
 		} else if shadow {
 			p.Annotations = map[string]string{istio.DryRun: "true"}
@@ -92,10 +92,10 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 	var out []Policy
 	for _, key := range slices.Sorted(maps.Keys(byName)) {
 		p := byName[key]
-		if p.Problem == "" {
-			p.Problem = p.recoverRules()
+		if p.DecompileProblem == "" {
+			p.DecompileProblem = p.recoverRules()
 		}
-		if p.Problem != "" {
+		if p.DecompileProblem != "" {
 			p.Spec.Rules = nil
 		}
 		out = append(out, *p)

@@ -17,12 +17,12 @@ import (
 // A conjunct is one operand of an RBAC "and". It requires an attribute to match
 // one of several values or, if negated, none of them. The values are stored per
 // policy key, because different keys can produce the same RBAC.
-type conjunct struct {
+type andOperand struct {
 	valuesByKey map[string][]string
 	negated     bool
 }
 
-func (i *conjunct) equal(j *conjunct) bool {
+func (i *andOperand) equal(j *andOperand) bool {
 	return i.negated == j.negated && maps.EqualFunc(i.valuesByKey, j.valuesByKey, slices.Equal)
 }
 
@@ -40,38 +40,38 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]conjunct
+	var tos, froms [][]andOperand
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var all []conjunct
+		var matcherValues []andOperand
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
 				return nil, fmt.Errorf("permissions[%d].and_rules.rules[%d]: %w", i, j, err)
 			}
 			if !any {
-				all = append(all, it)
+				matcherValues = append(matcherValues, it)
 			}
 		}
-		tos = append(tos, all)
+		tos = append(tos, matcherValues)
 	}
 	for i, principal := range p.GetPrincipals() {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var all []conjunct
+		var matcherValues []andOperand
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
 				return nil, fmt.Errorf("principals[%d].and_ids.ids[%d]: %w", i, j, err)
 			}
 			if !any {
-				all = append(all, it)
+				matcherValues = append(matcherValues, it)
 			}
 		}
-		froms = append(froms, all)
+		froms = append(froms, matcherValues)
 	}
 	out := &securityv1beta1.Rule{}
 	to, when, err := splitFieldsAndConditions(tos, operationFieldKeys)
@@ -94,10 +94,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
+func parsePermission(p *rbacv3.Permission) (andOperand, bool, error) {
 	not := false
 	if p.GetAny() {
-		return conjunct{}, true, nil
+		return andOperand{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -106,7 +106,7 @@ func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
 	if or := p.GetOrRules(); or != nil {
 		rules = or.GetRules()
 	}
-	var all []valueByKey
+	var matcherValues []valueByConditionKey
 	for _, part := range rules {
 		// An experimental.envoy.filters key.
 		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 {
@@ -114,20 +114,20 @@ func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
 			path := metadataPath(m)
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
-				all = append(all, singleValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+				matcherValues = append(matcherValues, singleKeyValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
 					ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
 		}
-		all = append(all, permissionValues(part))
+		matcherValues = append(matcherValues, permissionValues(part))
 	}
-	return mergeValues(all, not)
+	return mergeIntoOperand(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (conjunct, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (andOperand, bool, error) {
 	not := false
 	if p.GetAny() {
-		return conjunct{}, true, nil
+		return andOperand{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -145,42 +145,42 @@ func parsePrincipal(p *rbacv3.Principal) (conjunct, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := claimValues(ids[0].GetMetadata()); key != "" {
-			return conjunct{map[string][]string{key: list}, not}, false, nil
+			return andOperand{map[string][]string{key: list}, not}, false, nil
 		}
 	}
-	var all []valueByKey
+	var matcherValues []valueByConditionKey
 	for _, part := range ids {
-		all = append(all, principalValues(part))
+		matcherValues = append(matcherValues, principalValues(part))
 	}
-	return mergeValues(all, not)
+	return mergeIntoOperand(matcherValues, not)
 }
 
 // parsePeerAddress parses a condition on the address of the tunnel's client,
 // which uses one matcher for all ranges. ALLOW policies use the matcher
 // directly, and other policies use the negation of the inverted matcher.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (conjunct, error) {
-	var all []valueByKey
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (andOperand, error) {
+	var matcherValues []valueByConditionKey
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		all = append(all, singleValue("source.ip", value, ok))
+		matcherValues = append(matcherValues, singleKeyValue("source.ip", value, ok))
 	}
-	it, _, err := mergeValues(all, not != m.GetInvertMatch())
+	it, _, err := mergeIntoOperand(matcherValues, not != m.GetInvertMatch())
 	return it, err
 }
 
 // mergeValues combines the values in all into a conjunct, using the keys that
 // all of them have in common. It returns an error if there is no such key.
-func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
-	out := conjunct{map[string][]string{}, not}
-	if len(all) > 0 {
-		for key := range all[0] {
+func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand, bool, error) {
+	out := andOperand{map[string][]string{}, not}
+	if len(matcherValues) > 0 {
+		for key := range matcherValues[0] {
 			var list []string
-			for _, v := range all {
+			for _, v := range matcherValues {
 				if value, ok := v[key]; ok {
 					list = append(list, value)
 				}
 			}
-			if len(list) == len(all) {
+			if len(list) == len(matcherValues) {
 				out.valuesByKey[key] = list
 			}
 		}
@@ -197,8 +197,8 @@ func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
 // shortest suffix that leaves the remaining conjuncts in the order of slots.
 // For a rule without "to" or "from", fields is nil.
 func splitFieldsAndConditions(
-	alternatives [][]conjunct, slots []string,
-) (fields []map[string]conjunct, when []conjunct, err error) {
+	alternatives [][]andOperand, fieldKeys []string,
+) (fields []map[string]andOperand, when []andOperand, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -211,15 +211,15 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]conjunct{}, true
+		fields, ok := []map[string]andOperand{}, true
 		for _, a := range alternatives {
-			f, fits := assignToFields(a[:len(a)-n], slots)
+			f, fits := assignOperandsToFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
 			fields = append(fields, f)
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i conjunct) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i andOperand) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -233,12 +233,12 @@ func splitFieldsAndConditions(
 // assignToFields assigns each of items, in order, to one of the field keys in
 // slots. The result is keyed by field, with the prefix "not " for negative
 // fields. It returns false if the items do not fit that order.
-func assignToFields(items []conjunct, slots []string) (map[string]conjunct, bool) {
-	out, at := map[string]conjunct{}, 0
+func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]andOperand, bool) {
+	out, at := map[string]andOperand{}, 0
 	for _, it := range items {
 		found := false
-		for ; at < 2*len(slots) && !found; at++ {
-			slot := slots[at/2]
+		for ; at < 2*len(fieldKeys) && !found; at++ {
+			slot := fieldKeys[at/2]
 			if _, ok := it.valuesByKey[slot]; ok && it.negated == (at%2 == 1) {
 				if it.negated {
 					slot = "not " + slot
@@ -255,7 +255,7 @@ func assignToFields(items []conjunct, slots []string) (map[string]conjunct, bool
 
 // conditionKey returns the key under which the conjunct can be written as a
 // condition, or "" if there is none.
-func conditionKey(it *conjunct) string {
+func conditionKey(it *andOperand) string {
 	for _, key := range slices.Sorted(maps.Keys(it.valuesByKey)) {
 		if key != keyHost && key != keyMethod && key != keyPath {
 			return key
@@ -267,7 +267,7 @@ func conditionKey(it *conjunct) string {
 // appendCondition appends the conjunct to list as a condition. A negated
 // conjunct is merged into the previous condition if that has the same key and
 // no notValues.
-func appendCondition(list []*securityv1beta1.Condition, it *conjunct) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *andOperand) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
 		list[n-1].NotValues = it.valuesByKey[key]
@@ -280,7 +280,7 @@ func appendCondition(list []*securityv1beta1.Condition, it *conjunct) []*securit
 	return append(list, c)
 }
 
-func buildOperation(f map[string]conjunct) *securityv1beta1.Operation {
+func buildOperation(f map[string]andOperand) *securityv1beta1.Operation {
 	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
 	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
 	return &securityv1beta1.Operation{
@@ -289,7 +289,7 @@ func buildOperation(f map[string]conjunct) *securityv1beta1.Operation {
 	}
 }
 
-func buildSource(f map[string]conjunct) *securityv1beta1.Source {
+func buildSource(f map[string]andOperand) *securityv1beta1.Source {
 	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
 	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
 	return &securityv1beta1.Source{

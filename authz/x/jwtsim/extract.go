@@ -22,7 +22,7 @@ func (p tokenLocation) String() string { return fmt.Sprintf("the %s %s", p.kind,
 
 // locationsOf returns the token locations that r specifies, or the default
 // locations if it specifies none.
-func locationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
+func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 	var out []tokenLocation
 	for _, h := range r.GetFromHeaders() {
 		out = append(out, tokenLocation{"header", strings.ToLower(h.GetName()), h.GetPrefix()})
@@ -42,9 +42,9 @@ func locationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 // Extract returns the token that q carries in one of the locations of rules, or
 // "" if there is none. It returns an error if such a location holds something
 // other than a JWT, for which a proxy rejects the request with status 401.
-func Extract(q *query.Query, rules []Rule) (string, error) {
+func ExtractToken(q *query.Query, rules []Rule) (string, error) {
 	for i := range rules {
-		for _, p := range rules[i].locations {
+		for _, p := range rules[i].tokenLocations {
 			text, ok := p.find(q)
 			switch {
 			case !ok:
@@ -52,7 +52,7 @@ func Extract(q *query.Query, rules []Rule) (string, error) {
 				return text, nil
 			default:
 				return "", fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one "+
-					"there", p, rules[i].Origin)
+					"there", p, rules[i].DisplayName)
 			}
 		}
 	}

@@ -20,13 +20,13 @@ func FuzzToken(f *testing.F) {
 	}
 	rules := []jwtsim.Rule{
 		{
-			Origin: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"},
+			DisplayName: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"},
 			SpaceDelimitedClaims: []string{"roles"},
 		},
 	}
 	head := "eyJ" + base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))[3:]
 	f.Fuzz(func(t *testing.T, payload string) {
-		tok, err := jwtsim.Read(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")
+		tok, err := jwtsim.ReadToken(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,7 @@ type Token struct {
 
 // Read parses text, which is either JSON claims, an encoded JWT, or the name of
 // a file that contains one of these.
-func Read(text string) (*Token, error) {
+func ReadToken(text string) (*Token, error) {
 	text = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(text), "\ufeff"))
 	if bare := strings.Trim(text[len(bearerPrefixPattern.FindString(text)):],
 		// The token was copied with its header name or with quotes.
@@ -64,7 +64,7 @@ func Read(text string) (*Token, error) {
 		`"' `); !strings.HasPrefix(plain, "{") && !looksLikeToken(plain) {
 		return nil, fmt.Errorf("--jwt: %s does not contain JSON claims or a JWT", text)
 	}
-	return Read(content)
+	return ReadToken(content)
 }
 
 // bearerPrefixPattern matches the "Authorization: Bearer " prefix that users
@@ -131,7 +131,7 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 		}
 		if !rule.acceptsAudience(claims["aud"]) {
 			return nil, 403, fmt.Sprintf("the token's audience %s is not accepted by %s (accepted audiences: %s)",
-				FormatClaim(claims["aud"]), rule.Origin, strings.Join(rule.Audiences, ", "))
+				FormatClaim(claims["aud"]), rule.DisplayName, strings.Join(rule.Audiences, ", "))
 		}
 	}
 	if when, ok := claims["exp"].(float64); ok && now.After(unixTime(when).Add(maxClockSkew)) {
@@ -141,8 +141,8 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 		return nil, 401, "the token is not valid before " + unixTime(when).UTC().Format(time.RFC3339)
 	}
 	for i := range rules {
-		if r := &rules[i]; r.Required && !r.isSatisfiedBy(claims) {
-			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.Origin,
+		if r := &rules[i]; r.TokenRequired && !r.isSatisfiedBy(claims) {
+			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.DisplayName,
 				r.describeToken(), FormatClaim(claims["iss"]))
 		}
 	}
@@ -153,11 +153,11 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 // rejected with status 401. It returns "" if the request may proceed. The JWT
 // filter always admits CORS preflight requests, which never carry a token.
 func MissingTokenReason(q *query.Query, rules []Rule) string {
-	i := slices.IndexFunc(rules, func(r Rule) bool { return r.Required })
+	i := slices.IndexFunc(rules, func(r Rule) bool { return r.TokenRequired })
 	if i < 0 || q.TCP || isCORSPreflight(q) {
 		return ""
 	}
-	return fmt.Sprintf("the request has no token, but %s requires %s", rules[i].Origin, rules[i].describeToken())
+	return fmt.Sprintf("the request has no token, but %s requires %s", rules[i].DisplayName, rules[i].describeToken())
 }
 
 // isCORSPreflight reports whether q is a browser's CORS preflight request.
@@ -187,13 +187,13 @@ func FormatClaim(v any) string {
 // A Rule holds the settings of a RequestAuthentication's JWT rule, other than
 // its keys.
 type Rule struct {
-	Origin               string // names the rule in messages
+	DisplayName          string // names the rule in messages
 	Issuer               string
 	Audiences            []string
 	SpaceDelimitedClaims []string // claims to split into lists
 	CopiesClaimToHeader  bool
-	Required             bool            // requests without the token are rejected
-	locations            []tokenLocation // where to look for the token
+	TokenRequired        bool            // requests without the token are rejected
+	tokenLocations       []tokenLocation // where to look for the token
 }
 
 func (r *Rule) isSatisfiedBy(claims map[string]any) bool {
@@ -215,11 +215,11 @@ func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 	for _, a := range set.AuthenticationsFor(target) {
 		for j, r := range a.Spec.GetJwtRules() {
 			out = append(out, Rule{
-				Origin: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
-				Issuer: r.GetIssuer(), Audiences: r.GetAudiences(), SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
+				DisplayName: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
+				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(), SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
 				CopiesClaimToHeader: len(r.GetOutputClaimToHeaders()) > 0,
-				Required:            r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
-				locations:           locationsOf(r),
+				TokenRequired:       r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
+				tokenLocations:      tokenLocationsOf(r),
 			})
 		}
 	}
@@ -306,7 +306,7 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]a
 // q.Claims. It returns the reason why the request is rejected, or "" if it
 // proceeds. In the latter case it sets q.Claims to the claims that policies
 // see.
-func ApplyFilter(q *query.Query, set *manifest.Set, rules []Rule) string {
+func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []Rule) string {
 	switch {
 	case q.Claims == nil:
 		return MissingTokenReason(q, rules)

@@ -14,9 +14,9 @@ func TestAuthenticate(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	rules := []jwtsim.Rule{
 		{
-			Origin: "a", Issuer: "https://a", Audiences: []string{"https://shop/"},
+			DisplayName: "a", Issuer: "https://a", Audiences: []string{"https://shop/"},
 			SpaceDelimitedClaims: []string{"roles"},
-		}, {Origin: "b", Issuer: "https://b"},
+		}, {DisplayName: "b", Issuer: "https://b"},
 	}
 	for _, c := range []struct {
 		claims map[string]any

@@ -29,7 +29,7 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 			if from == string(utf16le) {
 				continue // a shell cannot pass UTF-16
 			}
-			if got, err := Read(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
+			if got, err := ReadToken(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
 				t.Errorf("%q: %+v, %v", from, got, err)
 			}
 		}

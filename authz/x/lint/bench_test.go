@@ -26,7 +26,7 @@ spec:
     to: [{operation: {methods: [GET], paths: ["/p%d/*", /q%d]}}]
 `, i, map[bool]string{true: "DENY", false: "ALLOW"}[i%3 == 0], i%50, i, i, i)
 	}
-	set, err := manifest.Read([]manifest.Source{{Name: "policies.yaml", Data: []byte(text.String())}},
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(text.String())}},
 		manifest.Options{})
 	if err != nil {
 		b.Fatal(err)

@@ -52,7 +52,7 @@ func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e
 // verification.
 type proposedEdit struct {
 	findingIndex int // index into linter.findings
-	policy       *policy
+	policy       *lintedPolicy
 	Edit
 }
 
@@ -63,7 +63,7 @@ const maxVerifiedFixes = 2000
 
 // proposeEdit proposes replacing field with values as the fix for the most
 // recent finding. It does nothing if reported is false.
-func (l *linter) proposeEdit(reported bool, p *policy, field string, values ...string) {
+func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.verifyingFix {
 		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
 	}
@@ -73,7 +73,7 @@ func (l *linter) proposeEdit(reported bool, p *policy, field string, values ...s
 // findings.
 func (l *linter) verifyFixes() {
 	type place struct {
-		p    *policy
+		p    *lintedPolicy
 		rule int
 	}
 	was := map[place]map[string]int{}
@@ -94,8 +94,8 @@ func (l *linter) verifyFixes() {
 			}
 			lone := Edit{strings.Replace(o.Field, strconv.Itoa(rule), "0", 1), o.Values}
 			after := lone.apply(before)
-			ok = after != nil && resolvesFinding(f.Rule, was[at], l.countFindingsInIsolation(o.policy, after)) &&
-				l.changesOnlyEditedValue(o, before, after)
+			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsInIsolation(o.policy, after)) &&
+				l.editHasNoSideEffects(o, before, after)
 		}
 		if ok {
 			f.Fix, f.Hint, f.Edit = o.String(), "", &o.Edit
@@ -118,25 +118,25 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 // countFindingsInIsolation lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
-func (l *linter) countFindingsInIsolation(p *policy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
+func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
 	object, as := *p.Policy, *p
 	object.Spec = spec
-	as.Policy, as.hasError = &object, false
-	as.alternatives = dnf.Expand([]istio.Policy{object.Policy})
+	as.Policy, as.hasErrorFinding = &object, false
+	as.alternatives = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
 	one.verifyingFix, one.findingObjects = true, nil
-	one.policies, one.findings, one.reportedRules = []*policy{&as}, nil, map[string]bool{}
+	one.policies, one.findings, one.reportedRulePolicyPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
 	one.checkValues()
-	one.checkStructure()
+	one.checkRuleStructure()
 	one.checkServices(&as)
-	if e := l.enforcementOf(&object.Policy); l.enforcementOf != nil {
+	if e := l.findPolicyEnforcers(&object.Policy); l.findPolicyEnforcers != nil {
 		one.checkZtunnelTrustDomain(&as, &e)
 	}
 	one.checkValidity()
 	out := map[string]int{}
 	for _, f := range one.findings {
-		if f.Severity != Info || f.Rule == "duplicate-value" {
-			out[f.Rule]++
+		if f.Severity != Info || f.RuleID == "duplicate-value" {
+			out[f.RuleID]++
 		}
 	}
 	return out
@@ -146,14 +146,14 @@ func (l *linter) countFindingsInIsolation(p *policy, spec *securityv1beta1.Autho
 // and after the edit o. It reports whether every request whose decision changes
 // involves the corrected value. If the edit removes a value or a rule, no
 // decision may change.
-func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
+func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") {
 		lone := Edit{o.Field, o.Values}
 		before, lone.Field = isolateValue(o.policy.Spec, o.Field)
 		after = lone.apply(before)
 	}
-	target := l.target()
+	target := l.compileTarget()
 	object := istio.Object{Kind: "Service", Namespace: o.policy.Namespace, Name: "any"}
 	target.Objects = []istio.Object{object}
 	var chains [2]authz.Chain
@@ -175,7 +175,7 @@ func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *security
 		}
 		both, chains[i] = append(both, p), chain
 	}
-	old, corrected, ok := l.valueMatchers(o)
+	old, corrected, ok := l.oldAndNewValueMatchers(o)
 	if !ok {
 		return false
 	}
@@ -186,7 +186,7 @@ func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *security
 		return false
 	}
 	for i := range found.Queries {
-		r, err := found.Queries[i].Request(l.pathOptions)
+		r, err := found.Queries[i].ToAuthzRequest(l.pathOptions)
 		if err != nil {
 			continue
 		}
@@ -216,7 +216,7 @@ var neverMatchingRule = &securityv1beta1.Rule{
 // no decision for a sample of requests, considering the other policies that
 // apply together with it.
 func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
-	members := l.peerPolicies(o.policy)
+	members := l.comparablePolicies(o.policy)
 	if members == nil {
 		return false
 	}
@@ -224,19 +224,19 @@ func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	if c == nil {
 		return false
 	}
-	matters, _ := c.findExclusiveMatch(o.policy, rule, func(*policy, int) bool { return false })
+	matters, _ := c.findExclusiveMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 
 // valueMatchers returns matchers for the value that o corrects and for its
 // replacement. It returns false if they cannot be built.
-func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
-	list, at := cutIndex(o.Field)
-	for _, t := range l.constraints(o.policy) {
+func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
+	list, at := cutTrailingIndex(o.Field)
+	for _, t := range l.policyConstraints(o.policy) {
 		values := t.Values
-		if t.NotField == list {
+		if t.NotFieldPath == list {
 			values = t.NotValues
-		} else if t.Field != list {
+		} else if t.FieldPath != list {
 			continue
 		}
 		if at >= len(values) {
@@ -247,14 +247,14 @@ func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok 
 		if t.Values, t.NotValues = values[at:at+1], nil; o.Field == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
-		if old, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target()); err != nil {
+		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.compileTarget()); err != nil {
 			old = dnf.Matcher{} // istiod rejects the old value
 		}
 		if len(with) == 0 {
 			return old, old, true // no decision may change
 		}
 		t.Values = with
-		corrected, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target())
+		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.compileTarget())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false
@@ -296,7 +296,7 @@ func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securi
 	m := out.ProtoReflect()
 	steps := strings.Split(strings.TrimPrefix(field, "spec."), ".")
 	for i, step := range steps {
-		name, at := cutIndex(step)
+		name, at := cutTrailingIndex(step)
 		f := m.Descriptor().Fields().ByJSONName(name)
 		if !f.IsList() {
 			m = m.Mutable(f).Message()
@@ -317,7 +317,7 @@ func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securi
 
 // cutIndex splits a field path into the list and its final index. If the path
 // does not end in an index, it returns field and 0.
-func cutIndex(field string) (list string, at int) {
+func cutTrailingIndex(field string) (list string, at int) {
 	i := strings.LastIndexByte(field, '[')
 	at, err := strconv.Atoi(strings.TrimSuffix(field[i+1:], "]"))
 	if err != nil {
@@ -336,7 +336,7 @@ func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1
 	m := out.ProtoReflect()
 	steps := strings.Split(strings.TrimPrefix(e.Field, "spec."), ".")
 	for i, step := range steps {
-		name, at := cutIndex(step)
+		name, at := cutTrailingIndex(step)
 		field := m.Descriptor().Fields().ByJSONName(name)
 		switch {
 		case field == nil:

@@ -41,7 +41,7 @@ func TestFixesResolveFindings(t *testing.T) {
 			if f.Fix == "" {
 				continue
 			}
-			made[f.Rule]++
+			made[f.RuleID]++
 			fixed := applyEditToYAML(t, text, f)
 			after := lintManifest(t, "bad.yaml", fixed)
 			if countSimilarFindings(after, f) >= countSimilarFindings(found, f) {
@@ -49,7 +49,7 @@ func TestFixesResolveFindings(t *testing.T) {
 			}
 			for _, g := range after {
 				if g.Severity != lint.Info && !slices.ContainsFunc(found, func(b lint.Finding) bool {
-					return b.Rule == g.Rule && b.Object == g.Object
+					return b.RuleID == g.RuleID && b.Object == g.Object
 				}) {
 					t.Errorf("%s: after the fix %q of\n%v\nthere is\n%v", file, f.Fix, f, g)
 				}
@@ -74,7 +74,7 @@ func TestFixesResolveFindings(t *testing.T) {
 func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {
-		if g.Rule == f.Rule && g.Object == f.Object {
+		if g.RuleID == f.RuleID && g.Object == f.Object {
 			n++
 		}
 	}
@@ -114,9 +114,9 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 	return strings.Join(out, "\n---\n")
 }
 
-var fieldStepPattern = regexp.MustCompile(`[^.\[\]]+`)
+var fieldPathSegmentPattern = regexp.MustCompile(`[^.\[\]]+`)
 
-func splitFieldPath(field string) []string { return fieldStepPattern.FindAllString(field, -1) }
+func splitFieldPath(field string) []string { return fieldPathSegmentPattern.FindAllString(field, -1) }
 
 // replaceAtPath replaces the element at the path at in the decoded document in
 // with values, and returns the document.
@@ -149,24 +149,24 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 
 // diffDecisions compares two versions of a manifest and returns the decisions
 // that change for any of its targets.
-func diffDecisions(t *testing.T, before, after string) []policydiff.Change {
+func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChange {
 	t.Helper()
-	var sides [2]policydiff.Side
+	var sides [2]policydiff.ComparisonSide
 	for i, text := range []string{before, after} {
-		s, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(text)}}, manifest.Options{})
+		s, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		sides[i] = policydiff.Side{Set: s, PathOptions: pathnorm.Base}
+		sides[i] = policydiff.ComparisonSide{Set: s, PathOptions: pathnorm.Base}
 	}
-	var out []policydiff.Change
+	var out []policydiff.DecisionChange
 	for _, o := range proxypath.Targets(sides[0].Set) {
 		for i := range sides {
 			sides[i].Options = proxypath.Options{
-				TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true,
+				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipNameCheck: true,
 			}
 		}
-		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{Limit: 2000})
+		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{MaxRequests: 2000})
 		if err != nil {
 			// istiod rejects one of the versions, which is the subject of the
 			// finding.

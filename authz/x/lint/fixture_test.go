@@ -44,7 +44,7 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	t.Helper()
 	prose, sections := fixture.Parse(raw)
 	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
-	has := func(f lint.Finding) bool { return f.Rule == id }
+	has := func(f lint.Finding) bool { return f.RuleID == id }
 	if !slices.ContainsFunc(bad, has) {
 		t.Errorf("not found; there are %v", bad)
 	}
@@ -98,8 +98,8 @@ func TestGoodPolicies(t *testing.T) {
 func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
-	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), FromDirectory: inFolder}},
-		manifest.Options{Repository: true})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: name, Data: []byte(text), FromDirectory: inFolder}},
+		manifest.Options{SkipUnreadableInput: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,14 +47,14 @@ const (
 
 // A Finding is one problem that lint found in the input.
 type Finding struct {
-	Rule     string         `json:"rule"`
-	Severity Severity       `json:"severity"`
-	Object   string         `json:"object"` // such as AuthorizationPolicy shop/readers
-	Place    manifest.Place `json:"place"`
+	RuleID   string                  `json:"rule"`
+	Severity Severity                `json:"severity"`
+	Object   string                  `json:"object"` // such as AuthorizationPolicy shop/readers
+	Location manifest.SourceLocation `json:"place"`
 	// Field is the path of the affected field, such as
 	// spec.rules[0].to[0].operation.paths[1].
-	Field string `json:"field,omitempty"`
-	Text  string `json:"text"` // the problem and its consequence
+	FieldPath string `json:"field,omitempty"`
+	Message   string `json:"text"` // the problem and its consequence
 	// Fix describes a verified correction: it removes the finding and changes
 	// no unrelated decision. It is empty if there is no such correction.
 	Fix string `json:"fix"`
@@ -76,11 +76,11 @@ func (f Finding) Remedy() string {
 // String formats the finding on three lines: location, message and remedy.
 func (f Finding) String() string {
 	at := f.Object
-	if f.Field != "" {
-		at += " " + f.Field
+	if f.FieldPath != "" {
+		at += " " + f.FieldPath
 	}
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
-		EscapeControlChars(f.Place.String()), f.Severity, EscapeControlChars(at), f.Rule, EscapeControlChars(f.Text),
+		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID, EscapeControlChars(f.Message),
 		EscapeControlChars(f.Remedy()))
 }
 
@@ -102,7 +102,7 @@ func EscapeControlChars(text string) string {
 // Options configures [Check].
 type Options struct {
 	// Disabled lists the IDs of lint rules to skip.
-	Disabled []string
+	DisabledRules []string
 	// SeparateExamples indicates that the set is one variant of an input that
 	// has several, such as a repository of examples. Policies in different
 	// directories are then not assumed to be applied together.
@@ -120,35 +120,35 @@ type Rule struct {
 func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
-	l.checkStructure()
+	l.checkRuleStructure()
 	l.checkShadowing()
 	l.checkMesh()
-	l.checkTokens()
+	l.checkJWTPolicies()
 	l.checkValidity()
 	l.verifyFixes()
 	l.locateFindings()
 	l.reportSkippedInput()
-	Sort(l.findings)
+	SortFindings(l.findings)
 	return l.findings
 }
 
 // SkippedRule is the ID of the lint rule that reports input that was not
 // checked.
-const SkippedRule = "input-skipped"
+const SkippedInputRuleID = "input-skipped"
 
 // reportSkippedInput reports the files that could not be read. A finding has
 // severity Error if the file is known to contain policies, and Info otherwise.
 func (l *linter) reportSkippedInput() {
-	if _, on := l.severity[SkippedRule]; !on {
+	if _, on := l.severityByRule[SkippedInputRuleID]; !on {
 		return
 	}
-	for i := range l.set.Skipped {
-		k := &l.set.Skipped[i]
+	for i := range l.manifests.SkippedInputs {
+		k := &l.manifests.SkippedInputs[i]
 		if k.Impact == manifest.ImpactNone {
 			continue
 		}
 		f := Finding{
-			Rule: SkippedRule, Severity: Info, Object: "File " + k.File, Place: k.Place(), Text: "the file " + k.Reason,
+			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + k.File, Location: k.Location(), Message: "the file " + k.Reason,
 			Hint: "to skip the file, pass it to --exclude",
 		}
 		if k.Impact == manifest.ImpactPolicy {
@@ -159,14 +159,14 @@ func (l *linter) reportSkippedInput() {
 }
 
 // Sort sorts findings by file and line.
-func Sort(findings []Finding) {
+func SortFindings(findings []Finding) {
 	slices.SortStableFunc(findings, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.Place.File, b.Place.File), cmp.Compare(a.Place.Line, b.Place.Line))
+		return cmp.Or(cmp.Compare(a.Location.File, b.Location.File), cmp.Compare(a.Location.Line, b.Location.Line))
 	})
 }
 
 // CountFailing returns the number of findings with a severity other than Info.
-func CountFailing(findings []Finding) int {
+func CountErrorsAndWarnings(findings []Finding) int {
 	n := 0
 	for _, f := range findings {
 		if f.Severity != Info {

@@ -19,28 +19,28 @@ type patternIndex struct {
 }
 
 type patternKey struct {
-	dimension dnf.Dimension
+	requestAttribute dnf.RequestAttribute
 	// matchKind is '=' for an exact string, '<' for a prefix, '>' for a suffix
 	// and '/' for an address range.
-	matchKind byte
-	length    int
-	literal   string
+	matchKind     byte
+	literalLength int
+	literal       string
 }
 
 // add records the key of the value v and returns it. It returns false if v
 // cannot cover any value.
-func (k *patternIndex) add(d dnf.Dimension, v string) (own patternKey, ok bool) {
+func (k *patternIndex) add(d dnf.RequestAttribute, v string) (own patternKey, ok bool) {
 	if own, ok = patternKeyOf(d, v); ok {
 		if k.keyLengths == nil {
 			k.keyLengths = map[patternKey]bool{}
 		}
-		k.keyLengths[patternKey{d, own.matchKind, own.length, ""}] = true
+		k.keyLengths[patternKey{d, own.matchKind, own.literalLength, ""}] = true
 	}
 	return own, ok
 }
 
-func patternKeyOf(d dnf.Dimension, v string) (patternKey, bool) {
-	if isIPDimension(d) {
+func patternKeyOf(d dnf.RequestAttribute, v string) (patternKey, bool) {
+	if isIPAttribute(d) {
 		p, ok := parseCIDR(v)
 		return patternKey{d, '/', p.Bits(), p.String()}, ok
 	}
@@ -57,19 +57,19 @@ func patternKeyOf(d dnf.Dimension, v string) (patternKey, bool) {
 	return patternKey{d, form, len(v), v}, true
 }
 
-func isIPDimension(d dnf.Dimension) bool {
+func isIPAttribute(d dnf.RequestAttribute) bool {
 	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
 // forEachCoveringKey calls f with each key that a value covering v could have.
-func (k *patternIndex) forEachCoveringKey(d dnf.Dimension, v string, f func(patternKey)) {
+func (k *patternIndex) forEachCoveringKey(d dnf.RequestAttribute, v string, f func(patternKey)) {
 	own, ok := patternKeyOf(d, v)
 	if !ok {
 		return
 	}
 	if own.matchKind == '/' {
 		p := netip.MustParsePrefix(own.literal)
-		for n := range own.length + 1 {
+		for n := range own.literalLength + 1 {
 			if k.keyLengths[patternKey{d, '/', n, ""}] {
 				f(patternKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
@@ -79,12 +79,12 @@ func (k *patternIndex) forEachCoveringKey(d dnf.Dimension, v string, f func(patt
 	if own.matchKind == '=' {
 		f(own)
 	}
-	for n := range own.length + 1 {
+	for n := range own.literalLength + 1 {
 		if own.matchKind != '>' && k.keyLengths[patternKey{d, '<', n, ""}] {
 			f(patternKey{d, '<', n, own.literal[:n]})
 		}
 		if own.matchKind != '<' && k.keyLengths[patternKey{d, '>', n, ""}] {
-			f(patternKey{d, '>', n, own.literal[own.length-n:]})
+			f(patternKey{d, '>', n, own.literal[own.literalLength-n:]})
 		}
 	}
 	if own.matchKind == '>' { // "*" is the only prefix pattern that covers a suffix pattern.

@@ -16,7 +16,7 @@ import (
 // A prover proves relations between the rules and patterns of policies in a
 // mesh, such as that one covers another. A false result always means "not
 // proved", not "disproved".
-type prover struct {
+type ruleRelationProver struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher // compiled constraints
 }
@@ -26,13 +26,15 @@ type prover struct {
 // input.
 const maxCachedMatchers = 2000
 
-func newProver(t istio.Target) prover { return prover{t, map[string]dnf.Matcher{}} }
+func newRuleRelationProver(t istio.Target) ruleRelationProver {
+	return ruleRelationProver{t, map[string]dnf.Matcher{}}
+}
 
 // coversAlternative reports whether every request that matches b also matches
 // a.
-func (pr prover) coversAlternative(a, b *dnf.Alternative) bool {
+func (pr ruleRelationProver) coversAlternative(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
-		if !pr.isImplied(&a.Constraints[i], a, b) {
+		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
 			return false
 		}
 	}
@@ -41,27 +43,27 @@ func (pr prover) coversAlternative(a, b *dnf.Alternative) bool {
 
 // isImplied reports whether every request that matches b satisfies t, which is
 // a constraint of a.
-func (pr prover) isImplied(t *dnf.Constraint, a, b *dnf.Alternative) bool {
-	if len(t.Values) > 0 && !pr.anyConstraint(b, t.Dimension, func(o *dnf.Constraint) bool {
+func (pr ruleRelationProver) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
+	if len(t.Values) > 0 && !pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 && allMatch(o.Values, func(v string) bool { return pr.anyValueCovers(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
-		return pr.anyConstraint(b, t.Dimension, func(o *dnf.Constraint) bool {
+		return pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
 			if sameValueSyntax(t, o, a, b) &&
 				anyMatch(o.NotValues, func(v string) bool { return pr.valueCovers(o, v, t, n, a.Policy().Namespace) }) {
 				return true
 			}
-			return len(o.Values) > 0 && isSingleValued(t.Dimension) &&
-				allMatch(o.Values, func(v string) bool { return pr.avoidsException(t, a, o, b, n, v) })
+			return len(o.Values) > 0 && isSingleValued(t.Attribute) &&
+				allMatch(o.Values, func(v string) bool { return pr.avoidsNegatedValue(t, a, o, b, n, v) })
 		})
 	})
 }
 
-func (pr prover) anyConstraint(b *dnf.Alternative, d dnf.Dimension, f func(*dnf.Constraint) bool) bool {
+func (pr ruleRelationProver) anyConstraintSatisfies(b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool) bool {
 	for i := range b.Constraints {
-		if o := &b.Constraints[i]; o.Dimension == d && f(o) {
+		if o := &b.Constraints[i]; o.Attribute == d && f(o) {
 			return true
 		}
 	}
@@ -70,8 +72,8 @@ func (pr prover) anyConstraint(b *dnf.Alternative, d dnf.Dimension, f func(*dnf.
 
 // anyValueCovers reports whether the values of constraint t cover the value v
 // of constraint o. The constraints belong to a and b, respectively.
-func (pr prover) anyValueCovers(
-	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, v string,
+func (pr ruleRelationProver) anyValueCovers(
+	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
 ) bool {
 	if sameValueSyntax(t, o, a, b) {
 		if anyMatch(t.Values, func(mine string) bool { return pr.valueCovers(t, mine, o, v, a.Policy().Namespace) }) {
@@ -82,29 +84,29 @@ func (pr prover) anyValueCovers(
 			return false // the values are literal and differ
 		}
 	}
-	if r := pr.exactRequests(o, v); r != nil {
+	if r := pr.requestsForExactValue(o, v); r != nil {
 		only := *t
 		only.NotValues = nil
-		return pr.countMatches(only, a, r) == len(r)
+		return pr.countMatchingRequests(only, a, r) == len(r)
 	}
-	if t.Dimension.Kind != dnf.Source {
+	if t.Attribute.Kind != dnf.Source {
 		return false
 	}
-	switch canonicalField(t) {
+	switch canonicalFieldName(t) {
 	case "principals":
 		// A client that has a namespace also has an identity, so "*" covers it.
 		return anyMatch(t.Values, func(mine string) bool { return mine == "*" })
 	case "namespaces":
 		return anyMatch(t.Values, func(mine string) bool {
-			return canonicalField(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") &&
+			return canonicalFieldName(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") &&
 				strings.Contains(strings.TrimSuffix(v, "*"), "/ns/"+mine+"/") ||
-				canonicalField(o) == "serviceAccounts" && mine == accountNamespace(v, b)
+				canonicalFieldName(o) == "serviceAccounts" && mine == serviceAccountNamespace(v, b)
 		})
 	}
 	return false
 }
 
-func accountNamespace(account string, a *dnf.Alternative) string {
+func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 	if ns, _, ok := strings.Cut(account, "/"); ok {
 		return ns
 	}
@@ -113,25 +115,25 @@ func accountNamespace(account string, a *dnf.Alternative) string {
 
 // avoidsException reports whether no request that matches v, a value of
 // constraint o, also matches n, a negated value of constraint t.
-func (pr prover) avoidsException(
-	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, n, v string,
+func (pr ruleRelationProver) avoidsNegatedValue(
+	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
-	if r := pr.exactRequests(o, v); r != nil {
+	if r := pr.requestsForExactValue(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
-		return pr.countMatches(only, a, r) == 0
+		return pr.countMatchingRequests(only, a, r) == 0
 	}
 	return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
 // countMatches returns the number of requests that satisfy t, which is a
 // constraint of a. It returns -1 if t does not compile.
-func (pr prover) countMatches(t dnf.Constraint, a *dnf.Alternative, requests []*authz.Request) int {
+func (pr ruleRelationProver) countMatchingRequests(t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
 	if !known {
 		var err error
-		if m, err = dnf.Compile([]dnf.Constraint{t}, a.Policy().Namespace, pr.target); err != nil {
+		if m, err = dnf.CompileConstraints([]dnf.Constraint{t}, a.Policy().Namespace, pr.target); err != nil {
 			return -1
 		}
 		if len(pr.matcherCache) >= maxCachedMatchers {
@@ -150,7 +152,7 @@ func (pr prover) countMatches(t dnf.Constraint, a *dnf.Alternative, requests []*
 
 // canonicalField returns the name of t, with condition keys mapped to the
 // equivalent source field. For example, source.principal becomes "principals".
-func canonicalField(t *dnf.Constraint) string {
+func canonicalFieldName(t *dnf.Constraint) string {
 	switch t.Name {
 	case "source.principal":
 		return "principals"
@@ -168,11 +170,11 @@ func canonicalField(t *dnf.Constraint) string {
 
 // sameValueSyntax reports whether a value has the same meaning in constraint t
 // of a as in constraint o of b.
-func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.Alternative) bool {
-	switch t.Dimension.Kind {
+func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
+	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
-		return canonicalField(t) == canonicalField(o) &&
-			(canonicalField(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
+		return canonicalFieldName(t) == canonicalFieldName(o) &&
+			(canonicalFieldName(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
 	case dnf.Path, dnf.Method, dnf.Host:
 		// Unlike paths, request.headers[:path] includes the query string.
 		return t.Name == o.Name
@@ -182,7 +184,7 @@ func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.Alternative) bool {
 
 // isSingleValued reports whether a request has at most one value for d. For
 // example, a header can be repeated and a claim can be a list.
-func isSingleValued(d dnf.Dimension) bool {
+func isSingleValued(d dnf.RequestAttribute) bool {
 	switch d.Kind {
 	case dnf.Header, dnf.Claim, dnf.Metadata, dnf.Unknown:
 		return false
@@ -194,17 +196,17 @@ func isSingleValued(d dnf.Dimension) bool {
 // t without wildcards, matches. A principal yields several requests because it
 // is expanded to all of the mesh's trust domains. The result is nil if the
 // matching values cannot be enumerated.
-func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
+func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
 	q := query.Query{Method: "GET", Path: "/"}
 	queries := []query.Query{q}
-	switch canonicalField(t) {
+	switch canonicalFieldName(t) {
 	case "principals":
 		queries = nil
 		for _, id := range pr.principalAliases(v) {
-			q.Source = id
+			q.ClientIdentity = id
 			queries = append(queries, q)
 		}
 	case "requestPrincipals":
@@ -222,7 +224,7 @@ func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 	}
 	var out []*authz.Request
 	for i := range queries {
-		r, err := queries[i].Request(pathnorm.None)
+		r, err := queries[i].ToAuthzRequest(pathnorm.None)
 		if err != nil {
 			return nil
 		}
@@ -233,7 +235,7 @@ func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 
 // principalAliases returns the principal v in each of the mesh's trust domains.
 // Like istiod, it expands only principals that have five segments.
-func (pr prover) principalAliases(v string) []string {
+func (pr ruleRelationProver) principalAliases(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
 		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
@@ -251,8 +253,8 @@ func (pr prover) principalAliases(v string) []string {
 
 // expandValue returns the fully qualified values that v, a value of t,
 // represents in a policy in namespace.
-func (pr prover) expandValue(t *dnf.Constraint, v, namespace string) []string {
-	switch canonicalField(t) {
+func (pr ruleRelationProver) qualifiedValues(t *dnf.Constraint, v, namespace string) []string {
+	switch canonicalFieldName(t) {
 	case "principals":
 		return pr.principalAliases(v)
 	case "serviceAccounts":
@@ -265,27 +267,27 @@ func (pr prover) expandValue(t *dnf.Constraint, v, namespace string) []string {
 
 // valueCovers reports whether the value x of t matches everything that the
 // value y of o matches. The constraints must have the same value syntax.
-func (pr prover) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.expandValue(t, x, namespace), func(v string) bool {
-			return patternCovers(t.Dimension, v, w)
+func (pr ruleRelationProver) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
+		return anyMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {
+			return patternCovers(t.Attribute, v, w)
 		})
 	})
 }
 
 // valuesDisjoint reports whether nothing matches both the value x of t and the
 // value y of o. The constraints must have the same value syntax.
-func (pr prover) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
-		return allMatch(pr.expandValue(t, x, namespace), func(v string) bool {
-			return patternsDisjoint(t.Dimension, v, w)
+func (pr ruleRelationProver) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
+		return allMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {
+			return patternsDisjoint(t.Attribute, v, w)
 		})
 	})
 }
 
 // patternCovers reports whether the pattern a matches every value of dimension
 // d that the pattern b matches.
-func patternCovers(d dnf.Dimension, a, b string) bool {
+func patternCovers(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		p, q, ok := parseCIDRPair(a, b)
@@ -334,7 +336,7 @@ func templateMatches(template, path string) bool {
 
 // patternsDisjoint reports whether no value of dimension d matches both of the
 // patterns a and b.
-func patternsDisjoint(d dnf.Dimension, a, b string) bool {
+func patternsDisjoint(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		p, q, ok := parseCIDRPair(a, b)

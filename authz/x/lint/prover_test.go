@@ -20,7 +20,7 @@ import (
 // rule must match no request.
 func TestProverIsSound(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
-	pr := newProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
+	pr := newRuleRelationProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
 	covered, contradictory := 0, 0
 	for range 500 {
 		p := istio.Policy{Namespace: "shop", Name: "p", Spec: &securityv1beta1.AuthorizationPolicy{
@@ -32,7 +32,7 @@ func TestProverIsSound(t *testing.T) {
 		if r.IntN(3) == 0 { // DENY also matches uncertain attributes
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_DENY
 		}
-		all := dnf.Expand([]istio.Policy{p})
+		all := dnf.ExpandRules([]istio.Policy{p})
 		if len(all) != 2 {
 			t.Fatal(len(all))
 		}
@@ -48,13 +48,13 @@ func TestProverIsSound(t *testing.T) {
 			// The rule combines incompatible ways of specifying identities.
 			continue
 		}
-		ma, errA := a.Matcher(pr.target)
-		mb, errB := b.Matcher(pr.target)
+		ma, errA := a.CompileMatcher(pr.target)
+		mb, errB := b.CompileMatcher(pr.target)
 		if errA != nil || errB != nil {
 			t.Fatal(errA, errB)
 		}
 		for i := range found.Queries {
-			q, err := found.Queries[i].Request(pathnorm.Base)
+			q, err := found.Queries[i].ToAuthzRequest(pathnorm.Base)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,7 +80,7 @@ func TestProverIsSound(t *testing.T) {
 
 // fieldValues lists the values from which random rules are built. It is small
 // so that rules often overlap.
-var fieldValues = map[string][]string{
+var sampleFieldValues = map[string][]string{
 	"principals": {
 		"*", "cluster.local/ns/a/sa/x", "cluster.local/ns/a/*", "cluster.local/ns/ab/sa/x", "*/sa/x",
 		"old.example/ns/a/sa/x", "*/ns/a/sa/x",
@@ -96,7 +96,7 @@ var fieldValues = map[string][]string{
 	"ipBlocks":          {"10.0.0.0/8", "10.1.0.0/16", "10.1.2.3", "0.0.0.0/0", "2001:db8::/32", "::/0"},
 }
 
-var conditionValues = map[string][]string{
+var sampleConditionValues = map[string][]string{
 	"request.headers[x]":          {"v", "v*", "*", "w"},
 	"request.auth.claims[groups]": {"g", "g*", "*", "h"},
 	"request.auth.audiences":      {"g", "h"},
@@ -121,7 +121,7 @@ func loosenRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule 
 			case 0:
 				m.Clear(f)
 			case 1:
-				if words, list := fieldValues[f.JSONName()], m.Mutable(f).List(); len(words) > 0 {
+				if words, list := sampleFieldValues[f.JSONName()], m.Mutable(f).List(); len(words) > 0 {
 					list.Set(r.IntN(list.Len()), protoreflect.ValueOfString(words[r.IntN(len(words))]))
 				}
 			}
@@ -156,27 +156,27 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 	}
 	rule := &securityv1beta1.Rule{}
 	s := &securityv1beta1.Source{
-		RequestPrincipals:    pick(fieldValues["requestPrincipals"], 8),
-		NotRequestPrincipals: pick(fieldValues["requestPrincipals"], 8),
-		TrustDomains:         pick(fieldValues["trustDomains"], 8),
-		NotTrustDomains:      pick(fieldValues["trustDomains"], 8),
-		IpBlocks:             pick(fieldValues["ipBlocks"], 6), NotIpBlocks: pick(fieldValues["ipBlocks"], 8),
+		RequestPrincipals:    pick(sampleFieldValues["requestPrincipals"], 8),
+		NotRequestPrincipals: pick(sampleFieldValues["requestPrincipals"], 8),
+		TrustDomains:         pick(sampleFieldValues["trustDomains"], 8),
+		NotTrustDomains:      pick(sampleFieldValues["trustDomains"], 8),
+		IpBlocks:             pick(sampleFieldValues["ipBlocks"], 6), NotIpBlocks: pick(sampleFieldValues["ipBlocks"], 8),
 	}
 	if r.IntN(3) == 0 {
-		s.ServiceAccounts, s.NotServiceAccounts = pick(fieldValues["serviceAccounts"], 2),
-			pick(fieldValues["serviceAccounts"], 4)
+		s.ServiceAccounts, s.NotServiceAccounts = pick(sampleFieldValues["serviceAccounts"], 2),
+			pick(sampleFieldValues["serviceAccounts"], 4)
 	} else {
-		s.Principals, s.NotPrincipals = pick(fieldValues["principals"], 3), pick(fieldValues["principals"], 5)
-		s.Namespaces, s.NotNamespaces = pick(fieldValues["namespaces"], 3), pick(fieldValues["namespaces"], 5)
+		s.Principals, s.NotPrincipals = pick(sampleFieldValues["principals"], 3), pick(sampleFieldValues["principals"], 5)
+		s.Namespaces, s.NotNamespaces = pick(sampleFieldValues["namespaces"], 3), pick(sampleFieldValues["namespaces"], 5)
 	}
 	if len(dnf.SourceConstraints("", s)) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}
 	}
 	o := &securityv1beta1.Operation{
-		Methods: pick(fieldValues["methods"], 4), NotMethods: pick(fieldValues["methods"], 6),
-		Paths: pick(fieldValues["paths"], 3), NotPaths: pick(fieldValues["paths"], 5),
-		Hosts: pick(fieldValues["hosts"], 5), NotHosts: pick(fieldValues["hosts"], 8),
-		Ports: pick(fieldValues["ports"], 8), NotPorts: pick(fieldValues["ports"], 8),
+		Methods: pick(sampleFieldValues["methods"], 4), NotMethods: pick(sampleFieldValues["methods"], 6),
+		Paths: pick(sampleFieldValues["paths"], 3), NotPaths: pick(sampleFieldValues["paths"], 5),
+		Hosts: pick(sampleFieldValues["hosts"], 5), NotHosts: pick(sampleFieldValues["hosts"], 8),
+		Ports: pick(sampleFieldValues["ports"], 8), NotPorts: pick(sampleFieldValues["ports"], 8),
 	}
 	if len(dnf.OperationConstraints("", o)) > 0 {
 		rule.To = []*securityv1beta1.Rule_To{{Operation: o}}
@@ -186,7 +186,7 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		"source.principal", "request.headers[:path]", "destination.port", "connection.sni",
 	} {
 		c := &securityv1beta1.Condition{
-			Key: key, Values: pick(conditionValues[key], 10), NotValues: pick(conditionValues[key], 10),
+			Key: key, Values: pick(sampleConditionValues[key], 10), NotValues: pick(sampleConditionValues[key], 10),
 		}
 		if len(c.Values)+len(c.NotValues) > 0 {
 			rule.When = append(rule.When, c)

@@ -6,7 +6,7 @@ package lint
 func Rules() []Rule {
 	return []Rule{
 		{"invalid", Error, "istiod would reject the policy"},
-		{SkippedRule, Error, "a file that may contain policies could not be read, so it was not checked"},
+		{SkippedInputRuleID, Error, "a file that may contain policies could not be read, so it was not checked"},
 		{"dry-run-value", Error, "the istio.io/dry-run annotation is not true or false"},
 		{"disable-value", Error, "the lint.gowaypoint.io/disable annotation lists an unknown rule"},
 

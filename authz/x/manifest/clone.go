@@ -15,12 +15,12 @@ import (
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
-		Mesh: s.Mesh, MeshConfig: s.MeshConfig, missingNamespace: s.missingNamespace, mesh: s.mesh,
+		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace, meshDetails: s.meshDetails,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)
-	c.mesh.namespaces = map[string]labels{}
-	maps.Copy(c.mesh.namespaces, s.mesh.namespaces)
-	c.mesh.namespaces[namespace] = namespaceLabels
+	c.meshDetails.namespaceLabels = map[string]labels{}
+	maps.Copy(c.meshDetails.namespaceLabels, s.meshDetails.namespaceLabels)
+	c.meshDetails.namespaceLabels[namespace] = namespaceLabels
 	return c
 }

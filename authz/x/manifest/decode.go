@@ -12,19 +12,19 @@ import (
 // An objectDecoder strictly decodes the nodes of one object and collects all
 // errors.
 type objectDecoder struct {
-	root       *node
+	root       *documentNode
 	errs       []*Error
 	fieldCache structFieldCache
 }
 
 // errorAt records an error at the line of the field with the given path.
-func (p *objectDecoder) errorAt(path, format string, args ...any) {
+func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
 	p.errs = append(p.errs, &Error{
-		Place: Place{Line: p.root.lineOf(path)}, Field: path, Problem: fmt.Sprintf(format, args...),
+		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path, Problem: fmt.Sprintf(format, args...),
 	})
 }
 
-func itemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
+func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
 // ignoredField is the type of a struct field that is accepted in the input but
 // not read.
@@ -32,15 +32,15 @@ type ignoredField struct{}
 
 // A nodeUnmarshaler decodes itself from a node. Its method returns an error
 // message, or "" on success.
-type nodeUnmarshaler interface{ unmarshalNode(n *node) string }
+type nodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
 // decode decodes n into the Go value that into points to, using json tags.
 // Fields that the type does not have are errors.
-func (p *objectDecoder) decode(path string, n *node, into any) {
+func (p *objectDecoder) decode(path string, n *documentNode, into any) {
 	p.decodeValue(path, n, reflect.ValueOf(into).Elem())
 }
 
-func (p *objectDecoder) decodeValue(path string, n *node, v reflect.Value) {
+func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Value) {
 	if n.kind == kindNull { // null is treated as absent
 		return
 	}
@@ -49,13 +49,13 @@ func (p *objectDecoder) decodeValue(path string, n *node, v reflect.Value) {
 	}
 	if own, ok := v.Addr().Interface().(nodeUnmarshaler); ok {
 		if problem := own.unmarshalNode(n); problem != "" {
-			p.errorAt(path, "%s", problem)
+			p.addErrorAt(path, "%s", problem)
 		}
 		return
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
-		if v.Type() == reflect.TypeFor[*node]() {
+		if v.Type() == reflect.TypeFor[*documentNode]() {
 			v.Set(reflect.ValueOf(n))
 			return
 		}
@@ -67,9 +67,9 @@ func (p *objectDecoder) decodeValue(path string, n *node, v reflect.Value) {
 		if !p.expectKind(path, n, kindList) {
 			return
 		}
-		for i, item := range n.items {
+		for i, item := range n.listItems {
 			e := reflect.New(v.Type().Elem()).Elem()
-			p.decodeValue(itemPath(path, i), item, e)
+			p.decodeValue(listItemPath(path, i), item, e)
 			v.Set(reflect.Append(v, e))
 		}
 	case reflect.Map:
@@ -87,7 +87,7 @@ func (p *objectDecoder) decodeValue(path string, n *node, v reflect.Value) {
 	}
 }
 
-func (p *objectDecoder) decodeStruct(path string, n *node, v reflect.Value) {
+func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Value) {
 	if !p.expectKind(path, n, kindObject) {
 		return
 	}
@@ -149,32 +149,32 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 // if one of the known names is similar.
 func (p *objectDecoder) reportUnknownField(path, name string, known []string) {
 	if near := SuggestName(name, known); near != "" {
-		p.errorAt(path, "unknown field; did you mean %s?", near)
+		p.addErrorAt(path, "unknown field; did you mean %s?", near)
 		return
 	}
 	if len(known) <= 12 {
-		p.errorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
+		p.addErrorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
 		return
 	}
-	p.errorAt(path, "unknown field")
+	p.addErrorAt(path, "unknown field")
 }
 
-func (p *objectDecoder) expectKind(path string, n *node, k nodeKind) bool {
+func (p *objectDecoder) expectKind(path string, n *documentNode, k nodeKind) bool {
 	if n.kind == k {
 		return true
 	}
-	p.errorAt(path, "expected %s, got %s", k, n.describe())
+	p.addErrorAt(path, "expected %s, got %s", k, n.describe())
 	return false
 }
 
 // describe returns the kind of n and, for a scalar, its value, for use in error
 // messages.
-func (n *node) describe() string {
+func (n *documentNode) describe() string {
 	switch n.kind {
 	case kindNumber, kindBool:
 		return fmt.Sprintf("%s (%s)", n.kind, n.originalText())
 	case kindString:
-		return fmt.Sprintf("%s (%q)", n.kind, n.text)
+		return fmt.Sprintf("%s (%q)", n.kind, n.scalarText)
 	}
 	return n.kind.String()
 }
@@ -182,30 +182,30 @@ func (n *node) describe() string {
 // expectString reports whether n is a string, and records an error if it is
 // not. For a number or boolean the error suggests adding quotes, since missing
 // quotes are the usual cause.
-func (p *objectDecoder) expectString(path string, n *node) bool {
+func (p *objectDecoder) expectString(path string, n *documentNode) bool {
 	if n.kind == kindNumber || n.kind == kindBool {
-		p.errorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())
+		p.addErrorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())
 		return false
 	}
 	return p.expectKind(path, n, kindString)
 }
 
-func (p *objectDecoder) decodeScalar(path string, n *node, v reflect.Value) {
+func (p *objectDecoder) decodeScalar(path string, n *documentNode, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
 		if p.expectString(path, n) {
-			v.SetString(n.text)
+			v.SetString(n.scalarText)
 		}
 	case reflect.Bool:
 		if p.expectKind(path, n, kindBool) {
-			v.SetBool(n.text == "true")
+			v.SetBool(n.scalarText == "true")
 		}
 	default:
 		if !p.expectKind(path, n, kindNumber) {
 			return
 		}
-		if err := json.Unmarshal([]byte(n.text), v.Addr().Interface()); err != nil {
-			p.errorAt(path, "%s is not an integer in the valid range", n.text)
+		if err := json.Unmarshal([]byte(n.scalarText), v.Addr().Interface()); err != nil {
+			p.addErrorAt(path, "%s is not an integer in the valid range", n.scalarText)
 		}
 	}
 }

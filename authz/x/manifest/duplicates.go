@@ -24,40 +24,40 @@ import (
 
 // A Conflict describes an object that has several definitions in the input
 // which differ in a way that is relevant to authorization.
-type Conflict struct {
+type DefinitionConflict struct {
 	// Object identifies the object. A Namespace has its name in Object.Name. A
 	// Pod or pod controller has the kind Workload.
-	Object        istio.Object
-	First, Second Place
+	Object                            istio.Object
+	FirstDefinition, SecondDefinition SourceLocation
 	// Consequence describes how the conflict is handled.
 	Consequence string
 }
 
-func (t Conflict) String() string {
+func (t DefinitionConflict) String() string {
 	return fmt.Sprintf("%s has conflicting definitions at %s and %s",
-		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
+		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
 }
 
 // A definition records where an object was first defined.
-type definition struct {
-	Place
+type objectDefinition struct {
+	SourceLocation
 	index int // in the Set's list; policies and Gateways only
 }
 
-const msgPassAppliedOnly = "pass only the manifests that are applied together"
+const msgPassOnlyAppliedManifests = "pass only the manifests that are applied together"
 
 // checkDuplicate reports whether an object with the same kind and name as o has
 // already been read. If so, it calls same with the index of that object and
 // records an error if same returns false.
-func (r *reader) checkDuplicate(o *object, same func(first int) bool) bool {
+func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first int) bool) bool {
 	if o.firstDefinition == nil {
 		return false
 	}
-	if same(o.firstDefinition.index) {
-		r.ignore(o.place, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
+	if isIdentical(o.firstDefinition.index) {
+		r.recordIgnoredInput(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
-		o.objectDecoder.errorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
-			msgPassAppliedOnly)
+		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
+			msgPassOnlyAppliedManifests)
 		o.objectDecoder.errs[len(o.objectDecoder.errs)-1].conflictingFile = o.firstDefinition.File
 	}
 	return true
@@ -100,15 +100,15 @@ func meshLabels(all labels) labels {
 // checkNamespaceConsistent reports whether the Namespace o has the same mesh
 // labels as its earlier definitions. If not, it records a conflict, and the
 // Namespace is treated as missing from the input.
-func (r *reader) checkNamespaceConsistent(o *object) bool {
+func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
-	if o.firstDefinition == nil || maps.Equal(meshLabels(r.set.mesh.namespaces[name]), meshLabels(o.Metadata.Labels)) {
+	if o.firstDefinition == nil || maps.Equal(meshLabels(r.set.meshDetails.namespaceLabels[name]), meshLabels(o.Metadata.Labels)) {
 		return true
 	}
-	if !r.set.mesh.conflictingNamespaces[name] {
-		r.set.mesh.conflictingNamespaces[name] = true
-		r.set.Conflicts = append(r.set.Conflicts, Conflict{
-			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.Place, o.place,
+	if !r.set.meshDetails.conflictingNamespaces[name] {
+		r.set.meshDetails.conflictingNamespaces[name] = true
+		r.set.Conflicts = append(r.set.Conflicts, DefinitionConflict{
+			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
 			"its labels are treated as unknown",
 		})
 	}
@@ -117,36 +117,36 @@ func (r *reader) checkNamespaceConsistent(o *object) bool {
 
 // resolveServices adds each Service to the mesh once, with its waypoint, and
 // records conflicting definitions.
-func (r *reader) resolveServices() {
+func (r *manifestReader) resolveServices() {
 	m := &r.set.Mesh
 	type placed struct {
 		*parsedService
 		index int
 	}
 	first, reported := map[istio.Object]placed{}, map[istio.Object]bool{}
-	for i := range r.set.mesh.services {
-		s := &r.set.mesh.services[i]
-		s.Waypoint = r.set.mesh.resolveWaypoint(s.Namespace, s.labels)
+	for i := range r.set.meshDetails.services {
+		s := &r.set.meshDetails.services[i]
+		s.Waypoint = r.set.meshDetails.resolveWaypoint(s.Namespace, s.labels)
 		_, own := s.labels[labelUseWaypoint]
-		s.WaypointUnknown = !own && !r.set.mesh.hasNamespace(s.Namespace)
+		s.WaypointUnknown = !own && !r.set.meshDetails.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
-			same := reflect.DeepEqual(m.Services[other.index], s.Service) &&
+			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
 				maps.Equal(other.targetPorts, s.targetPorts) &&
 				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
-			if !same && !reported[s.Object] {
+			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.set.Conflicts = append(r.set.Conflicts, Conflict{
-					s.Object, other.place, s.place, "requests to this Service cannot be evaluated",
+				r.set.Conflicts = append(r.set.Conflicts, DefinitionConflict{
+					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
 				})
 			}
 			continue
 		}
 		first[s.Object] = placed{s, len(m.Services)}
 		if value, own := s.labels[labelIngressUseWaypoint]; own {
-			r.set.mesh.ingressUseWaypoint[s.Object] = value
+			r.set.meshDetails.ingressUseWaypoint[s.Object] = value
 		}
 		for port, to := range s.targetPorts {
-			r.set.mesh.portMappings[portKey{s.Object, port}] = to
+			r.set.meshDetails.portMappings[portKey{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -155,19 +155,19 @@ func (r *reader) resolveServices() {
 // resolveWorkloads adds the workloads to the mesh. Pods with the same owner are
 // added once. Otherwise every distinct definition of a workload is added,
 // because its pods could match any of them.
-func (r *reader) resolveWorkloads() {
+func (r *manifestReader) resolveWorkloads() {
 	m := &r.set.Mesh
 	versions := map[string][]int{}
-	places := map[string]Place{}
-	for i := range r.set.mesh.workloads {
-		w := &r.set.mesh.workloads[i]
+	places := map[string]SourceLocation{}
+	for i := range r.set.meshDetails.workloads {
+		w := &r.set.meshDetails.workloads[i]
 		key := w.Namespace + "/" + w.Name
 		if w.hasOwner && versions[key] != nil {
 			continue
 		}
-		w.Waypoint = r.set.mesh.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.set.mesh.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
-			r.set.mesh.isClassicGateway(w.Labels) {
+		w.Waypoint = r.set.meshDetails.resolveWaypoint(w.Namespace, w.Labels)
+		if w.Mode = r.set.meshDetails.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.set.meshDetails.isClassicGateway(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -179,10 +179,10 @@ func (r *reader) resolveWorkloads() {
 		}
 		switch len(versions[key]) {
 		case 0:
-			places[key] = w.place
+			places[key] = w.location
 		case 1:
 			r.set.Conflicts = append(r.set.Conflicts,
-				Conflict{workloadObject(w.Namespace, w.Name), places[key], w.place, "its pods may match either " +
+				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location, "its pods may match either " +
 					"definition"})
 		}
 		versions[key] = append(versions[key], len(m.Workloads))
@@ -194,7 +194,7 @@ func (r *reader) resolveWorkloads() {
 func (s *Set) conflictError(o istio.Object) error {
 	for _, t := range s.Conflicts {
 		if t.Object == o {
-			return fmt.Errorf("%s: %s", t, msgPassAppliedOnly)
+			return fmt.Errorf("%s: %s", t, msgPassOnlyAppliedManifests)
 		}
 	}
 	return nil
@@ -202,7 +202,7 @@ func (s *Set) conflictError(o istio.Object) error {
 
 // nextIndex returns the index that the next object of the given kind will have
 // in its list.
-func (s *Set) nextIndex(kind string) int {
+func (s *Set) nextIndexForKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":
 		return len(s.Policies)

@@ -24,13 +24,13 @@ func TestReadTextEncodings(t *testing.T) {
 		"CR": []byte(strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: a}}\n---\n"+text,
 			"\n", "\r")),
 	} {
-		set, err := Read([]Source{{Name: "p.yaml", Data: data}}, Options{})
+		set, err := Read([]SourceFile{{Name: "p.yaml", Data: data}}, Options{})
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != "one" {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {
-		if _, err := Read([]Source{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil ||
+		if _, err := Read([]SourceFile{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil ||
 			!strings.Contains(err.Error(), "UTF-8") {
 			t.Errorf("%s in Latin-1: %v", file, err)
 		}
@@ -56,7 +56,7 @@ func TestPasteArtifactsAreDiagnosed(t *testing.T) {
 			"p.yaml:6: document 1: invalid YAML: did not find expected",
 		}, // neither character is the cause
 	} {
-		if _, err := Read([]Source{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
+		if _, err := Read([]SourceFile{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
 			!strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%q:\n%v, want %s", c.text, err, c.want)
 		}

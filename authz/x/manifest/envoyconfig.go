@@ -18,13 +18,13 @@ import (
 
 // A Chain is a filter chain from an Envoy configuration, with its filters in
 // order.
-type Chain struct {
+type FilterChain struct {
 	// Listener and Name identify the chain. A chain without a name is named by
 	// its index, such as "#0".
-	Listener, Name string
+	ListenerName, Name string
 	// HTTP is true if the chain has an HTTP connection manager. Filters then
 	// lists the network filters followed by the HTTP filters.
-	HTTP    bool
+	IsHTTP  bool
 	Filters []Filter
 	// HasPerRouteRBAC is true if routes of the chain override the RBAC
 	// configuration of the filters. [Chain.Compile] rejects such a chain.
@@ -33,29 +33,29 @@ type Chain struct {
 	// manager.
 	PathOptions pathnorm.Options
 	// Place is the location of the chain in the input.
-	Place Place
+	Place SourceLocation
 }
 
 // A Filter is a network or HTTP filter of a [Chain].
 type Filter struct {
 	// Name is the filter's name. Type is its type URL without the part up to
 	// the last slash, or "" if the filter has no configuration.
-	Name, Type string
+	Name, TypeName string
 	// For an RBAC filter, exactly one of HTTP and Network is set.
-	HTTP    *httpv3.RBAC
-	Network *networkv3.RBAC
-	Place   Place
+	HTTPRBAC    *httpv3.RBAC
+	NetworkRBAC *networkv3.RBAC
+	Place       SourceLocation
 	// config is the filter's typed configuration, not yet decoded.
-	config *node
+	config *documentNode
 }
 
 // String returns the listener name and the chain name.
-func (c *Chain) String() string { return strings.TrimSpace(c.Listener + " " + c.Name) }
+func (c *FilterChain) String() string { return strings.TrimSpace(c.ListenerName + " " + c.Name) }
 
 // HasRBAC reports whether the chain has an RBAC filter.
-func (c *Chain) HasRBAC() bool {
+func (c *FilterChain) HasRBAC() bool {
 	for _, f := range c.Filters {
-		if f.HTTP != nil || f.Network != nil {
+		if f.HTTPRBAC != nil || f.NetworkRBAC != nil {
 			return true
 		}
 	}
@@ -64,7 +64,7 @@ func (c *Chain) HasRBAC() bool {
 
 // Compile compiles the chain's RBAC filters so that requests can be evaluated
 // against them. If a filter is invalid, the error names it.
-func (c *Chain) Compile() (authz.Chain, error) {
+func (c *FilterChain) Compile() (authz.Chain, error) {
 	if c.HasPerRouteRBAC {
 		return nil, fmt.Errorf("%s: chain %s: per-route RBAC configuration (RBACPerRoute) is not supported by this "+
 			"command", c.Place, c)
@@ -75,10 +75,10 @@ func (c *Chain) Compile() (authz.Chain, error) {
 		var compiled *rbac.Filter
 		var err error
 		switch {
-		case f.HTTP != nil:
-			compiled, err = rbac.FromHTTP(f.HTTP)
-		case f.Network != nil:
-			compiled, err = rbac.FromNetwork(f.Network)
+		case f.HTTPRBAC != nil:
+			compiled, err = rbac.FromHTTP(f.HTTPRBAC)
+		case f.NetworkRBAC != nil:
+			compiled, err = rbac.FromNetwork(f.NetworkRBAC)
 		default:
 			continue
 		}
@@ -93,9 +93,9 @@ func (c *Chain) Compile() (authz.Chain, error) {
 // providerName returns the extension provider to which f delegates requests, as
 // encoded in the names of its shadow rules. It returns "" for any other filter.
 func (f *Filter) providerName() string {
-	rules, prefix := f.HTTP.GetShadowRules(), f.HTTP.GetShadowRulesStatPrefix()
-	if f.Network != nil {
-		rules, prefix = f.Network.GetShadowRules(), f.Network.GetShadowRulesStatPrefix()
+	rules, prefix := f.HTTPRBAC.GetShadowRules(), f.HTTPRBAC.GetShadowRulesStatPrefix()
+	if f.NetworkRBAC != nil {
+		rules, prefix = f.NetworkRBAC.GetShadowRules(), f.NetworkRBAC.GetShadowRulesStatPrefix()
 	}
 	if prefix != "istio_ext_authz_" {
 		return ""
@@ -114,22 +114,24 @@ const unnamedProvider = "(not named)"
 
 // isEnvoyConfig reports whether n is a config_dump, a discovery response, or a
 // listener, filter chain or filter, or a list of these.
-func isEnvoyConfig(n *node) bool {
+func isEnvoyConfig(n *documentNode) bool {
 	if n.kind == kindList {
-		return len(n.items) > 0 && (isListener(n.items[0]) || isChain(n.items[0]) || isFilter(n.items[0]))
+		return len(n.listItems) > 0 && (isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isFilter(n.listItems[0]))
 	}
-	return n.get("configs") != nil || n.get("resources") != nil && n.get("kind") == nil || isListener(n) ||
-		isChain(n) || isFilter(n)
+	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil || isListener(n) ||
+		isFilterChain(n) || isFilter(n)
 }
 
 // isChain reports whether n is a filter chain, such as the output of "waypoint
 // authz convert".
-func isChain(n *node) bool { return n.get("kind") == nil && n.get("filters") != nil }
+func isFilterChain(n *documentNode) bool {
+	return n.memberValue("kind") == nil && n.memberValue("filters") != nil
+}
 
 // isFilter reports whether n is a standalone filter or only the typed
 // configuration of an RBAC filter.
-func isFilter(n *node) bool {
-	if n.get("kind") != nil {
+func isFilter(n *documentNode) bool {
+	if n.memberValue("kind") != nil {
 		return false
 	}
 	url := n.stringField("@type")
@@ -137,84 +139,84 @@ func isFilter(n *node) bool {
 		strings.HasSuffix(url, "/"+typeNetworkRBAC)
 }
 
-func isListener(n *node) bool {
-	return n.get("kind") == nil && (n.protoField("filter_chains") != nil ||
+func isListener(n *documentNode) bool {
+	return n.memberValue("kind") == nil && (n.protoField("filter_chains") != nil ||
 		strings.HasSuffix(n.stringField("@type"), "/envoy.config.listener.v3.Listener") ||
 		n.protoField("listener_filters") != nil || n.protoField("default_filter_chain") != nil)
 }
 
 // protoField returns the member with the given snake_case name or its camelCase
 // JSON equivalent. Envoy writes the former and istioctl the latter.
-func (n *node) protoField(name string) *node {
-	if v := n.get(name); v != nil {
+func (n *documentNode) protoField(name string) *documentNode {
+	if v := n.memberValue(name); v != nil {
 		return v
 	}
 	parts := strings.Split(name, "_")
 	for i := 1; i < len(parts); i++ {
 		parts[i] = strings.ToUpper(parts[i][:1]) + parts[i][1:]
 	}
-	return n.get(strings.Join(parts, ""))
+	return n.memberValue(strings.Join(parts, ""))
 }
 
-func (n *node) protoList(name string) []*node {
+func (n *documentNode) protoList(name string) []*documentNode {
 	if v := n.protoField(name); v != nil {
-		return v.items
+		return v.listItems
 	}
 	return nil
 }
 
-func (n *node) protoString(name string) string {
+func (n *documentNode) protoString(name string) string {
 	if v := n.protoField(name); v != nil && v.kind == kindString {
-		return v.text
+		return v.scalarText
 	}
 	return ""
 }
 
 // containsType reports whether n contains, at any depth, a message of the named
 // protobuf type.
-func (n *node) containsType(name string) bool {
+func (n *documentNode) containsType(name string) bool {
 	if n == nil {
 		return false
 	}
 	if strings.HasSuffix(n.stringField("@type"), "/"+name) || strings.HasSuffix(n.protoString("type_url"), "/"+name) {
 		return true
 	}
-	return slices.ContainsFunc(n.items, func(i *node) bool { return i.containsType(name) }) ||
+	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsType(name) }) ||
 		slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
 }
 
 // An envoyReader collects the filter chains of one document.
-type envoyReader struct {
+type envoyConfigReader struct {
 	objectDecoder
-	documentPlace Place
-	chains        []Chain
+	documentPlace SourceLocation
+	chains        []FilterChain
 }
 
-func (r *reader) readEnvoyConfig(at Place, n *node) {
-	e := &envoyReader{objectDecoder: objectDecoder{root: n}, documentPlace: at}
+func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
+	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentPlace: at}
 	switch {
-	case n.kind == kindList && isFilter(n.items[0]):
-		e.readChain("", 0, &node{line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, n}}})
+	case n.kind == kindList && isFilter(n.listItems[0]):
+		e.readChain("", 0, &documentNode{line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, n}}})
 	case n.kind == kindList:
-		for i, l := range n.items {
-			if isChain(l) {
+		for i, l := range n.listItems {
+			if isFilterChain(l) {
 				e.readChain("", i, l)
 			} else {
 				e.readListener(l)
 			}
 		}
-	case isChain(n):
+	case isFilterChain(n):
 		e.readChain("", 0, n)
 	case isFilter(n):
-		e.readChain("", 0, &node{
+		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject,
-			members: []objectMember{{"filters", n.line, &node{line: n.line, kind: kindList, items: []*node{n}}}},
+			members: []objectMember{{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}}},
 		})
-	case n.get("configs") != nil:
+	case n.memberValue("configs") != nil:
 		for _, c := range n.protoList("configs") {
 			e.readDumpSection(c)
 		}
-	case n.get("resources") != nil:
+	case n.memberValue("resources") != nil:
 		for _, l := range n.protoList("resources") {
 			if isListener(l) {
 				e.readListener(l)
@@ -224,33 +226,33 @@ func (r *reader) readEnvoyConfig(at Place, n *node) {
 		e.readListener(n)
 	}
 	if len(e.chains) == 0 && len(e.objectDecoder.errs) == 0 {
-		r.ignore(at, "Envoy configuration", "has no filter chains")
+		r.recordIgnoredInput(at, "Envoy configuration", "has no filter chains")
 	}
 	r.collectErrors(at, "", &e.objectDecoder)
-	r.set.Chains = append(r.set.Chains, e.chains...)
+	r.set.FilterChains = append(r.set.FilterChains, e.chains...)
 }
 
 // readDumpSection reads the listeners in one section of a config_dump. For a
 // dynamic listener it uses the active state, or the warming state if there is
 // no active one.
-func (e *envoyReader) readDumpSection(c *node) {
+func (e *envoyConfigReader) readDumpSection(c *documentNode) {
 	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
 		for _, l := range c.protoList("static_listeners") {
-			e.readListener(l.get("listener"))
+			e.readListener(l.memberValue("listener"))
 		}
 		for _, l := range c.protoList("dynamic_listeners") {
 			state := l.protoField("active_state")
 			if state == nil {
 				state = l.protoField("warming_state")
 			}
-			e.readListener(state.get("listener"))
+			e.readListener(state.memberValue("listener"))
 		}
 	} else if isListener(c) {
 		e.readListener(c)
 	}
 }
 
-func (e *envoyReader) readListener(l *node) {
+func (e *envoyConfigReader) readListener(l *documentNode) {
 	if l == nil {
 		return
 	}
@@ -263,21 +265,21 @@ func (e *envoyReader) readListener(l *node) {
 	}
 }
 
-func (e *envoyReader) readChain(listener string, i int, c *node) {
-	chain := Chain{Listener: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)), Place: e.placeOf(c)}
+func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
+	chain := FilterChain{ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)), Place: e.placeOf(c)}
 	e.readFilters(&chain, c.protoList("filters"))
 	e.chains = append(e.chains, chain)
 }
 
-func (e *envoyReader) placeOf(n *node) Place {
+func (e *envoyConfigReader) placeOf(n *documentNode) SourceLocation {
 	p := e.documentPlace
 	p.Line = n.line
 	return p
 }
 
-func (e *envoyReader) addError(n *node, field, format string, args ...any) {
+func (e *envoyConfigReader) addError(n *documentNode, field, format string, args ...any) {
 	e.objectDecoder.errs = append(e.objectDecoder.errs, &Error{
-		Place: e.placeOf(n), Field: field, Problem: fmt.Sprintf(format, args...),
+		SourceLocation: e.placeOf(n), FieldPath: field, Problem: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -288,7 +290,7 @@ const (
 	typeHTTPConnectionManager = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 )
 
-func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
+func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
 	for _, n := range filters {
 		f := Filter{Name: n.protoString("name"), Place: e.placeOf(n), config: n.protoField("typed_config")}
 		if n.stringField("@type") != "" { // n is only the typed configuration
@@ -296,18 +298,18 @@ func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
 		}
 		if f.config != nil {
 			url := cmp.Or(f.config.protoString("type_url"), f.config.stringField("@type"))
-			f.Type = url[strings.LastIndexByte(url, '/')+1:]
+			f.TypeName = url[strings.LastIndexByte(url, '/')+1:]
 		}
 		at := fmt.Sprintf("chain %s, filter %s", chain, f.Name)
-		switch f.Type {
+		switch f.TypeName {
 		case typeHTTPRBAC:
-			f.HTTP, chain.HTTP = &httpv3.RBAC{}, true
-			e.decodeFilterConfig(at, f.config, f.HTTP)
+			f.HTTPRBAC, chain.IsHTTP = &httpv3.RBAC{}, true
+			e.decodeFilterConfig(at, f.config, f.HTTPRBAC)
 		case typeNetworkRBAC:
-			f.Network = &networkv3.RBAC{}
-			e.decodeFilterConfig(at, f.config, f.Network)
+			f.NetworkRBAC = &networkv3.RBAC{}
+			e.decodeFilterConfig(at, f.config, f.NetworkRBAC)
 		case typeHTTPConnectionManager:
-			chain.HTTP, chain.PathOptions, chain.HasPerRouteRBAC = true, pathOptions(f.config),
+			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true, pathNormalizationFromHCM(f.config),
 				f.config.containsType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
 			e.readFilters(chain, f.config.protoList("http_filters"))
@@ -320,7 +322,7 @@ func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
 // decodeFilterConfig decodes the filter configuration n into a message. Unknown
 // fields and extensions are errors, because they could make the filter
 // stricter.
-func (e *envoyReader) decodeFilterConfig(at string, n *node, into proto.Message) {
+func (e *envoyConfigReader) decodeFilterConfig(at string, n *documentNode, into proto.Message) {
 	plain := *n
 	plain.members = nil
 	for _, m := range n.members {
@@ -333,13 +335,13 @@ func (e *envoyReader) decodeFilterConfig(at string, n *node, into proto.Message)
 	}
 }
 
-func pathOptions(hcm *node) pathnorm.Options {
+func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
 	is := func(name string) bool {
 		v := hcm.protoField(name)
 		if v != nil && v.kind == kindObject { // a BoolValue may be written as an object
-			v = v.get("value")
+			v = v.memberValue("value")
 		}
-		return v != nil && v.text == "true"
+		return v != nil && v.scalarText == "true"
 	}
 	escaped := hcm.protoString("path_with_escaped_slashes_action")
 	return pathnorm.Options{

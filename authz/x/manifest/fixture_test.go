@@ -17,7 +17,7 @@ import (
 func TestReadFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder
-		var sources []Source
+		var sources []SourceFile
 		skipping := false
 		finish := func() {
 			if sources != nil {
@@ -45,7 +45,7 @@ func TestReadFixtures(t *testing.T) {
 				skipping = false
 			default:
 				skipping = false
-				sources = append(sources, Source{Name: name, Data: []byte{}})
+				sources = append(sources, SourceFile{Name: name, Data: []byte{}})
 			}
 			out.WriteString(line)
 		}
@@ -54,7 +54,7 @@ func TestReadFixtures(t *testing.T) {
 	})
 }
 
-func readAndDescribe(sources []Source) string {
+func readAndDescribe(sources []SourceFile) string {
 	set, err := Read(sources, Options{})
 	if err != nil {
 		return err.Error() + "\n"
@@ -67,14 +67,14 @@ func describeSet(s *Set) string {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		line("%s: policy %s/%s %s", p.PlaceOf(""), p.Namespace, p.Name, p.Spec.GetAction())
+		line("%s: policy %s/%s %s", p.FieldLocation(""), p.Namespace, p.Name, p.Spec.GetAction())
 		for j := range p.Spec.GetRules() {
-			line("  rule %d at line %d", j, p.PlaceOf(fmt.Sprintf("spec.rules[%d]", j)).Line)
+			line("  rule %d at line %d", j, p.FieldLocation(fmt.Sprintf("spec.rules[%d]", j)).Line)
 		}
 	}
 	for i := range s.Authentications {
 		a := &s.Authentications[i]
-		line("%s: authentication %s/%s", a.PlaceOf(""), a.Namespace, a.Name)
+		line("%s: authentication %s/%s", a.FieldLocation(""), a.Namespace, a.Name)
 	}
 	for _, g := range s.Mesh.Gateways {
 		line("gateway %s/%s %s %s", g.Namespace, g.Name, g.Class, g.For)
@@ -91,17 +91,17 @@ func describeSet(s *Set) string {
 		line("root namespace %s, trust domains %v, paths %s", s.RootNamespace(), s.TrustDomains(),
 			s.PathNormalization())
 	}
-	for i := range s.Chains {
-		c := &s.Chains[i]
-		line("%s: chain %s http %v path %+v", c.Place, c, c.HTTP, c.PathOptions)
+	for i := range s.FilterChains {
+		c := &s.FilterChains[i]
+		line("%s: chain %s http %v path %+v", c.Place, c, c.IsHTTP, c.PathOptions)
 		for _, f := range c.Filters {
-			line("  %d %s %s rbac %v", f.Place.Line, f.Name, f.Type, f.HTTP != nil || f.Network != nil)
+			line("  %d %s %s rbac %v", f.Place.Line, f.Name, f.TypeName, f.HTTPRBAC != nil || f.NetworkRBAC != nil)
 		}
 		if _, err := c.Compile(); err != nil {
 			line("  %v", err)
 		}
 	}
-	for _, i := range s.Ignored {
+	for _, i := range s.IgnoredInputs {
 		line("ignored %s", i)
 	}
 	return b.String()

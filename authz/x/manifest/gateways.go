@@ -24,7 +24,7 @@ const annotationInjectTemplates = "inject.istio.io/templates"
 // classicGatewayNames lists the values of the "istio" label that Istio's
 // manifests and documentation use for gateways. With the prefix "istio-", they
 // are also the values of the "app" label.
-var classicGatewayNames = []string{
+var istioGatewayLabelValues = []string{
 	"ingressgateway", "egressgateway", "eastwestgateway", "ingress", "egress", "ingress-gateway", "egress-gateway",
 }
 
@@ -40,7 +40,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 		}
 		return !g.IsWaypoint()
 	}
-	return s.mesh.isClassicGateway(podLabels)
+	return s.meshDetails.isClassicGateway(podLabels)
 }
 
 // GatewayLabels returns the labels of the pods that istiod creates for a
@@ -48,7 +48,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 // if it has none, its own labels.
 func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	out := map[string]string{}
-	maps.Copy(out, s.mesh.gatewayPodLabels[istio.Object{Namespace: namespace, Name: name}])
+	maps.Copy(out, s.meshDetails.gatewayPodLabels[istio.Object{Namespace: namespace, Name: name}])
 	out[GatewayNameLabel], out["service.istio.io/canonical-name"] = name, name
 	if g := s.Gateway(namespace, name); g != nil {
 		out["service.istio.io/canonical-name"] = name + "-" + g.Class
@@ -66,7 +66,7 @@ func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool 
 }
 
 func (m *meshState) isClassicGateway(podLabels labels) bool {
-	return slices.Contains(classicGatewayNames, podLabels["istio"]) ||
+	return slices.Contains(istioGatewayLabelValues, podLabels["istio"]) ||
 		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
 		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
 		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.classicGatewaySelectors, func(selector labels) bool {
@@ -79,13 +79,13 @@ func (m *meshState) isClassicGateway(podLabels labels) bool {
 // "ingressgateway" and "egressgateway" as single words.
 func isGatewayName(name string) bool {
 	rest, isIstio := strings.CutPrefix(name, "istio-")
-	return isIstio && slices.Contains(classicGatewayNames, rest) || strings.Contains(name, "ingressgateway") ||
+	return isIstio && slices.Contains(istioGatewayLabelValues, rest) || strings.Contains(name, "ingressgateway") ||
 		strings.Contains(name, "egressgateway")
 }
 
 // IsGatewayAccount reports whether account is named like the service account of
 // a gateway in Istio's own manifests.
-func IsGatewayAccount(account string) bool {
+func IsGatewayServiceAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
 }
 

@@ -13,7 +13,7 @@ import (
 // kustomizations and the paths of Flux Kustomizations. They determine which
 // files belong to the input and to which namespaces those files are applied.
 
-const fluxGroup = "kustomize.toolkit.fluxcd.io/"
+const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
 // A fluxTarget is a directory that Flux applies, together with its
 // targetNamespace.
@@ -21,7 +21,7 @@ type fluxTarget struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
 // walker tracks it.
-func (w *walker) absPath(path string) string {
+func (w *inputFileWalker) absPath(path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
 	}
@@ -30,7 +30,7 @@ func (w *walker) absPath(path string) string {
 
 // isExcludedOrInExcludedDir reports whether the caller excluded path or one of
 // its parent directories.
-func (w *walker) isExcludedOrInExcludedDir(path string) bool {
+func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 	for ; filepath.Dir(path) != path && filepath.Base(path) != ".."; path = filepath.Dir(path) {
 		if w.isExcluded(path) {
 			return true
@@ -41,18 +41,18 @@ func (w *walker) isExcludedOrInExcludedDir(path string) bool {
 
 // followReferences adds all files and directories that the files found so far
 // refer to. The lists w.foundFiles and w.kustomizations grow while it runs.
-func (w *walker) followReferences(root string) {
-	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.kustomizations); {
+func (w *inputFileWalker) followReferences(root string) {
+	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
 		if files < len(w.foundFiles) {
 			name := w.foundFiles[files].name
-			w.followFlux(root, name, filepath.Dir(name), readFileWithinLimit(name))
+			w.followFluxKustomizations(root, name, filepath.Dir(name), readFileWithinLimit(name))
 			files++
 			continue
 		}
-		dir := w.kustomizations[dirs]
+		dir := w.unbuiltKustomizationDirs[dirs]
 		dirs++
-		for _, e := range resourcesOf(readKustomization(dir)) {
-			path := filepath.Join(dir, e.text)
+		for _, e := range kustomizationResources(readKustomization(dir)) {
+			path := filepath.Join(dir, e.scalarText)
 			switch info, err := os.Stat(path); {
 			case err != nil || w.isExcludedOrInExcludedDir(path):
 			case info.IsDir():
@@ -66,29 +66,31 @@ func (w *walker) followReferences(root string) {
 
 // resourcesOf returns the files, directories and URLs that the kustomization k
 // lists.
-func resourcesOf(k *node) []*node {
-	return slices.Concat(k.get("resources").elements(), k.get("bases").elements(), k.get("components").elements())
+func kustomizationResources(k *documentNode) []*documentNode {
+	return slices.Concat(k.memberValue("resources").elements(), k.memberValue("bases").elements(), k.memberValue("components").elements())
 }
 
 // followFlux adds the directories that the Flux Kustomizations in text apply.
 // The text was read from file in the directory dir, which was reached from the
 // input path root.
-func (w *walker) followFlux(root, file, dir string, text []byte) {
-	if !w.reader.options.Repository || !bytes.Contains(text, []byte(fluxGroup)) {
+func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
+	if !w.reader.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
 	}
-	for _, d := range parseSource(Source{Name: file, Data: text}).documents {
-		if d.stringField("kind") != "Kustomization" || !strings.HasPrefix(d.stringField("apiVersion"), fluxGroup) {
+	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
+		if d.stringField("kind") != "Kustomization" || !strings.HasPrefix(d.stringField("apiVersion"), fluxAPIGroupPrefix) {
 			continue
 		}
-		spec := d.get("spec")
-		namespace, source := spec.stringField("targetNamespace"), spec.get("sourceRef")
-		w.enqueue(func(r *reader) { r.recordVariables(spec.get("postBuild").get("substitute")) })
-		w.skipPatches(file, "", namespace, spec)
+		spec := d.memberValue("spec")
+		namespace, source := spec.stringField("targetNamespace"), spec.memberValue("sourceRef")
+		w.enqueue(func(r *manifestReader) {
+			r.recordPlaceholderValues(spec.memberValue("postBuild").memberValue("substitute"))
+		})
+		w.recordSkippedPatches(file, "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
 			k := SkippedInput{
-				File: file, Line: d.place.Line, scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
+				File: file, Line: d.location.Line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
 					" is not in this repository",
 			}
@@ -105,7 +107,7 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 				k.Impact = ImpactUnknown
 			}
 			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
-				w.enqueue(func(r *reader) { r.recordSkipped(k, spec.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.recordSkipped(k, spec.toJSON()) })
 			}
 			continue
 		}
@@ -125,7 +127,7 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 // .git. Within the input path root, the outermost match wins, because a
 // cluster's directory often repeats the names of top-level directories. It
 // returns "" if there is no match.
-func (w *walker) resolveFluxPath(root, dir, path string) string {
+func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 	path = filepath.Clean(strings.TrimLeft(path, "/"))
 	if !filepath.IsLocal(path) || path == "." {
 		return ""
@@ -149,7 +151,7 @@ func (w *walker) resolveFluxPath(root, dir, path string) string {
 // applies, the namespaces that the file is applied to. An empty namespace means
 // that the file's objects keep their own. As in kustomize, the outermost
 // setting wins.
-func (w *walker) namespacesOfFiles() map[string][]string {
+func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
 	visited := map[fluxTarget]bool{}
 	var visit func(path, namespace string)
@@ -163,8 +165,8 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 			return
 		}
 		if k := readKustomization(path); k != nil {
-			for _, e := range resourcesOf(k) {
-				visit(filepath.Join(path, e.text), cmp.Or(namespace, k.stringField("namespace")))
+			for _, e := range kustomizationResources(k) {
+				visit(filepath.Join(path, e.scalarText), cmp.Or(namespace, k.stringField("namespace")))
 			}
 			return
 		}
@@ -178,12 +180,12 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 		referenced[app.dir] = true
 		visit(app.dir, app.namespace)
 	}
-	for _, dir := range w.kustomizations {
-		for _, e := range resourcesOf(readKustomization(dir)) {
-			referenced[w.absPath(filepath.Join(dir, e.text))] = true
+	for _, dir := range w.unbuiltKustomizationDirs {
+		for _, e := range kustomizationResources(readKustomization(dir)) {
+			referenced[w.absPath(filepath.Join(dir, e.scalarText))] = true
 		}
 	}
-	for _, dir := range w.kustomizations {
+	for _, dir := range w.unbuiltKustomizationDirs {
 		if !referenced[w.absPath(dir)] {
 			visit(w.absPath(dir), "")
 		}
@@ -197,12 +199,12 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 // recordUnlisted records a policy file that the kustomization in its directory
 // does not list. The file is still read, because it may be applied by other
 // means.
-func (w *walker) recordUnlisted(file string) {
-	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil ||
+func (w *inputFileWalker) recordUnlistedPolicyFile(file string) {
+	if !w.reader.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
 		!hasPolicies(readFileWithinLimit(file)) {
 		return
 	}
-	w.enqueue(func(r *reader) {
+	w.enqueue(func(r *manifestReader) {
 		r.recordSkipped(SkippedInput{
 			File: file, Impact: ImpactTopology,
 			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
@@ -213,22 +215,22 @@ func (w *walker) recordUnlisted(file string) {
 // withNamespace returns a copy of the object n, moved to the namespace that a
 // kustomization sets. As in kustomize, a Namespace object is renamed. If
 // namespace is empty, n is returned unchanged.
-func withNamespace(n *node, namespace string) *node {
+func withNamespace(n *documentNode, namespace string) *documentNode {
 	field := "namespace"
 	if n.stringField("kind") == "Namespace" {
 		field = "name"
 	}
-	metadata := n.get("metadata")
+	metadata := n.memberValue("metadata")
 	if namespace == "" || metadata == nil || metadata.kind != kindObject {
 		return n
 	}
 	return withMember(n, "metadata",
-		withMember(metadata, field, &node{line: metadata.line, kind: kindString, text: namespace}))
+		withMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
 }
 
 // withMember returns a copy of the object n in which the named member is set to
 // value.
-func withMember(n *node, name string, value *node) *node {
+func withMember(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
 	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return m.name == name })
 	out.members = append(out.members, objectMember{name, value.line, value})
@@ -238,15 +240,15 @@ func withMember(n *node, name string, value *node) *node {
 // skipPatches records as skipped input the patches and replacements that modify
 // policies in the kustomization k, which was not built. For a Flux
 // Kustomization, dir is empty. It reports whether there are any such patches.
-func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) {
-	if !w.reader.options.Repository {
+func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
+	if !w.reader.options.SkipUnreadableInput {
 		return false
 	}
 	for _, field := range append([]string{"replacements", "transformers"}, patchFields...) {
-		for _, patch := range k.get(field).elements() {
+		for _, patch := range k.memberValue(field).elements() {
 			skip := SkippedInput{
-				File: file, Line: patch.line, Impact: ImpactPolicy, overlay: dir,
-				scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
+				File: file, Line: patch.line, Impact: ImpactPolicy, kustomizationDir: dir,
+				scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
 				Reason: "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
 			text := patch.toJSON()
@@ -259,7 +261,7 @@ func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) 
 			}
 			if securityKindPattern.Match(text) && !w.isExcluded(skip.File) {
 				found = true
-				w.enqueue(func(r *reader) { r.recordSkipped(skip, text) })
+				w.enqueue(func(r *manifestReader) { r.recordSkipped(skip, text) })
 			}
 		}
 	}
@@ -270,26 +272,26 @@ func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) 
 // that the unbuilt kustomization k refers to. They are treated as possibly
 // containing policies if the caller named dir, or if k patches policies or sets
 // a namespace.
-func (w *walker) skipUnavailable(file, dir string, k *node, patchesPolicies bool) {
-	if !w.reader.options.Repository || w.isExcluded(file) {
+func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
+	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
 		return
 	}
 	namespace := k.stringField("namespace")
-	for _, e := range slices.Concat(resourcesOf(k), k.get("helmCharts").elements()) {
-		name := e.text
+	for _, e := range slices.Concat(kustomizationResources(k), k.memberValue("helmCharts").elements()) {
+		name := e.scalarText
 		if e.kind == kindObject {
 			name = "the Helm chart " + e.stringField("name")
 		} else if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			continue
 		}
 		skip := SkippedInput{
-			File: file, Line: e.line, scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
+			File: file, Line: e.line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}
 		if patchesPolicies || namespace != "" || w.reader.inputPaths[filepath.Clean(dir)] {
 			skip.Impact = ImpactUnknown
 		}
-		w.enqueue(func(r *reader) { r.recordSkipped(skip, e.toJSON()) })
+		w.enqueue(func(r *manifestReader) { r.recordSkipped(skip, e.toJSON()) })
 	}
 }

@@ -13,38 +13,38 @@ import (
 var (
 	// controlLinePattern matches a line that consists only of a template action
 	// that prints nothing.
-	controlLinePattern = regexp.MustCompile(
+	helmControlLinePattern = regexp.MustCompile(
 		`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
 	// outputLinePattern matches a line that consists only of a template action,
 	// which can print arbitrary YAML.
-	outputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
+	helmOutputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
 	// valuesKeyPattern matches a use of .Values and captures the top-level key.
-	valuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
+	helmValuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
 // templateScopes determines which targets the policies in a template can apply
 // to, by parsing the template without its actions. It returns nil if parsing
 // fails.
-func (r *reader) templateScopes(text []byte) []skipScope {
-	if yttPattern.Match(text) {
+func (r *manifestReader) templatePolicyScopes(text []byte) []skippedPolicyScope {
+	if yttTemplatePattern.Match(text) {
 		return nil
 	}
-	var scopes []skipScope
+	var scopes []skippedPolicyScope
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
 		if !hasPolicies(d) {
 			continue
 		}
-		d = controlLinePattern.ReplaceAll(d, nil)
-		open := outputLinePattern.Match(d)
-		d = placeholderPattern.ReplaceAllLiteral(outputLinePattern.ReplaceAll(d, nil), []byte("$(VALUE)"))
+		d = helmControlLinePattern.ReplaceAll(d, nil)
+		open := helmOutputLinePattern.Match(d)
+		d = placeholderPattern.ReplaceAllLiteral(helmOutputLinePattern.ReplaceAll(d, nil), []byte("$(VALUE)"))
 		valid := true
-		p := parser{onError: func(int, string) { valid = false }}
+		p := documentParser{onError: func(int, string) { valid = false }}
 		n := p.parseYAML(d)
 		if !valid || !isSecurityKind(n.stringField("kind")) {
 			return nil
 		}
-		scope := skipScopeOf(n)
+		scope := skippedPolicyScopeOf(n)
 		if open { // The action may print more targets.
 			scope.services = nil
 		}
@@ -59,7 +59,7 @@ func (r *reader) templateScopes(text []byte) []skipScope {
 
 // chartInputs returns the helpers and values of a Helm chart that the given
 // template can use. It returns nil if file is not in a templates directory.
-func chartInputs(file string, template []byte) []byte {
+func chartHelpersAndValues(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {
 		if filepath.Dir(dir) == dir {
@@ -69,14 +69,14 @@ func chartInputs(file string, template []byte) []byte {
 	}
 	var inputs []byte
 	if bytes.Contains(template, []byte("include ")) || bytes.Contains(template, []byte("template ")) {
-		inputs = bytes.Join(readMatching(dir, "_*"), nil)
+		inputs = bytes.Join(readMatchingFiles(dir, "_*"), nil)
 	}
 	keys := map[string]bool{}
-	for _, m := range valuesKeyPattern.FindAllSubmatch(slices.Concat(template, inputs), -1) {
+	for _, m := range helmValuesKeyPattern.FindAllSubmatch(slices.Concat(template, inputs), -1) {
 		keys[string(m[1])] = true
 	}
-	for _, text := range readMatching(filepath.Dir(dir), "*values*") {
-		p := parser{onError: func(int, string) {}}
+	for _, text := range readMatchingFiles(filepath.Dir(dir), "*values*") {
+		p := documentParser{onError: func(int, string) {}}
 		values := p.parseYAML(text)
 		if values == nil || keys[""] {
 			inputs = append(inputs, text...)
@@ -93,7 +93,7 @@ func chartInputs(file string, template []byte) []byte {
 
 // readMatching returns the contents of the files in dir whose names match
 // pattern. The entry for an unreadable file is nil.
-func readMatching(dir, pattern string) (texts [][]byte) {
+func readMatchingFiles(dir, pattern string) (texts [][]byte) {
 	entries, _ := os.ReadDir(dir) //nolint:errcheck // The walker reports unreadable directories.
 	for _, e := range entries {
 		if ok, err := filepath.Match(pattern, e.Name()); ok && err == nil {
@@ -133,20 +133,20 @@ func installsIstiod(chart string) bool {
 }
 
 // chartOf returns the chart of a Flux HelmRelease or an Argo CD Application.
-func chartOf(spec *node) string {
-	source := spec.get("source")
-	return cmp.Or(spec.get("chart").get("spec").stringField("chart"), spec.get("chartRef").stringField("name"),
+func chartNameOf(spec *documentNode) string {
+	source := spec.memberValue("source")
+	return cmp.Or(spec.memberValue("chart").memberValue("spec").stringField("chart"), spec.memberValue("chartRef").stringField("name"),
 		source.stringField("chart"), source.stringField("path"))
 }
 
 // isNonIstiodChartValues reports whether n, a document with a meshConfig key,
 // holds the values of a chart that does not install istiod.
-func isNonIstiodChartValues(file string, n *node) bool {
-	mesh := n.get("meshConfig")
-	if mesh == nil || n.get("kind") != nil {
+func isNonIstiodChartValues(file string, n *documentNode) bool {
+	mesh := n.memberValue("meshConfig")
+	if mesh == nil || n.memberValue("kind") != nil {
 		return false
 	}
-	p := parser{onError: func(int, string) {}}
+	p := documentParser{onError: func(int, string) {}}
 	if chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file),
 		"Chart.yaml"))); chart.stringField("name") != "" {
 		return !installsIstiod(chart.stringField("name"))
@@ -162,12 +162,12 @@ var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio
 
 // skipEmbeddedPolicies records as skipped input the policies that the Helm
 // release o passes to its chart as values.
-func (r *reader) skipEmbeddedPolicies(o *object) {
-	if o.Spec == nil || !r.options.Repository {
+func (r *manifestReader) skipEmbeddedPolicies(o *kubeObject) {
+	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return
 	}
 	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
-		at := r.originOf(o).PlaceOf("")
+		at := r.originOf(o).FieldLocation("")
 		r.recordSkipped(SkippedInput{
 			File: at.File, Line: at.Line, Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",

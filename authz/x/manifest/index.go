@@ -10,11 +10,11 @@ import (
 
 // A setIndex holds lookup tables for a Set, so that the cost of a lookup does
 // not grow with the size of the input. It is built on first use.
-type setIndex struct {
+type manifestSetIndex struct {
 	once                 sync.Once
 	services             map[istio.Object]int
 	policies             map[string]int
-	policiesByScope      map[Scope][]int
+	policiesByScope      map[AttachmentScope][]int
 	workloadPolicies     map[string][]int // those without targetRefs, by namespace
 	workloadsByNamespace map[string][]int
 	workloadsByLabel     map[labelKey][]int
@@ -33,10 +33,10 @@ type labelKey struct{ namespace, name, value string }
 // shortestLabelList looks up each of labels in the table by and returns the
 // shortest resulting list. Every object that has all of the labels is in that
 // list.
-func shortestLabelList(by map[labelKey][]int, namespace string, labels map[string]string) []int {
+func smallestLabelMatchList(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
-		list := by[labelKey{namespace, name, value}]
+		list := indexesByLabel[labelKey{namespace, name, value}]
 		if list == nil {
 			return nil
 		}
@@ -47,11 +47,11 @@ func shortestLabelList(by map[labelKey][]int, namespace string, labels map[strin
 	return out
 }
 
-func (s *Set) index() *setIndex {
+func (s *Set) index() *manifestSetIndex {
 	x := &s.lazyIndex
 	x.once.Do(func() {
 		x.services, x.policies = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[Scope][]int{}, map[string][]int{},
+		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[AttachmentScope][]int{}, map[string][]int{},
 			map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
 			x.services[s.Mesh.Services[i].Object] = i
@@ -64,21 +64,21 @@ func (s *Set) index() *setIndex {
 			refs := TargetRefs(p)
 			for j, o := range refs {
 				if !slices.Contains(refs[:j], o) {
-					by := Scope{Object: o}
-					if x.policiesByScope[by] == nil {
+					indexesByLabel := AttachmentScope{Object: o}
+					if x.policiesByScope[indexesByLabel] == nil {
 						x.referencedTargets = append(x.referencedTargets, o)
 					}
-					x.policiesByScope[by] = append(x.policiesByScope[by], i)
+					x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 					x.hasGatewayTargetRefs = x.hasGatewayTargetRefs || o.Kind == "Gateway"
 				}
 			}
 			if len(refs) == 0 {
 				x.workloadPolicies[p.Namespace] = append(x.workloadPolicies[p.Namespace], i)
-				by := Scope{Object: workloadObject(p.Namespace, "")}
+				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
-					by.Label = max(by.Label, k+"="+v)
+					indexesByLabel.SelectorLabel = max(indexesByLabel.SelectorLabel, k+"="+v)
 				}
-				x.policiesByScope[by] = append(x.policiesByScope[by], i)
+				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
 		}
 		x.authentications = map[string][]int{}
@@ -92,10 +92,10 @@ func (s *Set) index() *setIndex {
 		}
 		x.workloadsByLabel, x.servicesBySelector, x.waypoints = map[labelKey][]int{}, map[labelKey][]int{},
 			sync.OnceValue(s.findWaypoints)
-		enter := func(by map[labelKey][]int, namespace string, labels map[string]string, i int) {
+		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
 				key := labelKey{namespace, name, value}
-				by[key] = append(by[key], i)
+				indexesByLabel[key] = append(indexesByLabel[key], i)
 			}
 		}
 		for i := range s.Mesh.Workloads {
@@ -176,7 +176,7 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 		return s.Workloads(namespace)
 	}
 	var out []*istio.Workload
-	for _, i := range shortestLabelList(s.index().workloadsByLabel, namespace, labels) {
+	for _, i := range smallestLabelMatchList(s.index().workloadsByLabel, namespace, labels) {
 		if w := &s.Mesh.Workloads[i]; matchesSelector(labels, w.Labels) {
 			out = append(out, w)
 		}
@@ -193,7 +193,7 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 			return one.Namespace == namespace && len(one.Selector) > 0
 		})
 	}
-	return slices.ContainsFunc(shortestLabelList(s.index().servicesBySelector, namespace, labels), func(i int) bool {
+	return slices.ContainsFunc(smallestLabelMatchList(s.index().servicesBySelector, namespace, labels), func(i int) bool {
 		return matchesSelector(labels, s.Mesh.Services[i].Selector)
 	})
 }
@@ -225,7 +225,7 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 		}
 		return indexes
 	}
-	for _, scope := range s.Scopes(t) {
+	for _, scope := range s.AttachmentScopesFor(t) {
 		indexes = append(indexes, s.PolicyIndexesInScope(scope)...)
 	}
 	slices.Sort(indexes)
@@ -235,32 +235,34 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 // A Scope is a point to which policies can be attached. It is either an object
 // named in targetRefs or the pods of a namespace, represented as a Workload
 // without a name and optionally restricted by a label.
-type Scope struct {
+type AttachmentScope struct {
 	istio.Object
 	// Label is the selector's last label in sort order, such as app=cart.
-	Label string
+	SelectorLabel string
 }
 
 // PolicyIndexesInScope returns the indexes in s.Policies of the policies that
 // are attached to scope.
-func (s *Set) PolicyIndexesInScope(scope Scope) []int { return s.index().policiesByScope[scope] }
+func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
+	return s.index().policiesByScope[scope]
+}
 
 // Scopes returns the scopes that together contain all policies that may apply
 // to t.
-func (s *Set) Scopes(t *istio.Target) []Scope {
-	out := make([]Scope, 0, 8) // enough for a pod with three labels
+func (s *Set) AttachmentScopesFor(t *istio.Target) []AttachmentScope {
+	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {
-		out = append(out, Scope{Object: o})
+		out = append(out, AttachmentScope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, Scope{
+		out = append(out, AttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name,
 			},
 		})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
-		out = append(out, Scope{
+		out = append(out, AttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass,
 			},
@@ -273,7 +275,7 @@ func (s *Set) Scopes(t *istio.Target) []Scope {
 		}
 		for _, namespace := range slices.Compact([]string{w.Namespace, t.RootNamespace}) {
 			for _, label := range labels {
-				out = append(out, Scope{workloadObject(namespace, ""), label})
+				out = append(out, AttachmentScope{workloadObject(namespace, ""), label})
 			}
 		}
 	}

@@ -16,7 +16,7 @@ func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 			"---\napiVersion: v1\nkind: Pod\nmetadata: {name: p%d, labels: {team: a, app: a%d, version: v%d}}\n",
 			i, i/2, i%2)
 	}
-	set, err := Read([]Source{{Name: "pods.yaml", Data: []byte(text.String())}}, Options{})
+	set, err := Read([]SourceFile{{Name: "pods.yaml", Data: []byte(text.String())}}, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 		for _, w := range set.WorkloadsWithLabels("default", selector) {
 			got += w.Name + " "
 		}
-		if looked := len(shortestLabelList(set.index().workloadsByLabel, "default", selector)); got != want ||
+		if looked := len(smallestLabelMatchList(set.index().workloadsByLabel, "default", selector)); got != want ||
 			looked > 2 {
 			t.Errorf("%v: %q after a look at %d, want %q", selector, got, looked, want)
 		}

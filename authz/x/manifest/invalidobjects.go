@@ -25,12 +25,12 @@ type invalidObject struct {
 
 // inRepository reports whether the current file was found in a directory whose
 // unreadable parts may be skipped. See [Options.Repository].
-func (r *reader) inRepository() bool { return r.fromDirectory && r.options.Repository }
+func (r *manifestReader) inRepository() bool { return r.fromDirectory && r.options.SkipUnreadableInput }
 
 // deferErrors moves r.errors[from:], the errors of the object n, to
 // r.invalidObjects if n may be omitted. The errors are reinstated if a policy
 // turns out to depend on the object.
-func (r *reader) deferErrors(from int, n *node) {
+func (r *manifestReader) deferObjectErrors(from int, n *documentNode) {
 	if n.kind != kindObject {
 		return
 	}
@@ -44,29 +44,29 @@ func (r *reader) deferErrors(from int, n *node) {
 	r.errors = r.errors[:from]
 	o := istio.Object{
 		Group: r.kindHandlers[kind].group, Kind: kind, Namespace: r.namespaceOf(n),
-		Name: n.get("metadata").stringField("name"),
+		Name: n.memberValue("metadata").stringField("name"),
 	}
 	r.invalidObjects = append(r.invalidObjects, invalidObject{
-		o, n.get("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON(),
+		o, n.memberValue("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON(),
 	})
 }
 
 // mayAffectDecisions reports whether the invalid object n is a policy, possibly
 // with a misspelled kind, or contains a MeshConfig that a cluster could accept.
 // The parameter first is the object's first error.
-func mayAffectDecisions(n *node, first *Error) bool {
-	kind, spec := n.stringField("kind"), n.get("spec")
+func mayAffectDecisions(n *documentNode, first *Error) bool {
+	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
 		strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
-		kind == "" && (spec.get("rules") != nil || spec.get("jwtRules") != nil || spec.get("action") != nil) ||
-		first.Field != "apiVersion" &&
-			(n.get("data").get("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
+		kind == "" && (spec.memberValue("rules") != nil || spec.memberValue("jwtRules") != nil || spec.memberValue("action") != nil) ||
+		first.FieldPath != "apiVersion" &&
+			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
 // resolveInvalidObjects reinstates the errors of invalid waypoints and of the
 // invalid objects that policies depend on, and omits all other invalid objects.
 // It is called after all policies have been read.
-func (r *reader) resolveInvalidObjects() {
+func (r *manifestReader) resolveInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return
 	}
@@ -87,15 +87,15 @@ func (r *reader) resolveInvalidObjects() {
 			continue
 		}
 		first := s.errors[0]
-		r.omit(first.Place, cmp.Or(first.Object, "document"),
-			"is invalid: "+strings.TrimPrefix(first.Field+": ", ": ")+first.Problem)
+		r.recordOmittedInput(first.SourceLocation, cmp.Or(first.Object, "document"),
+			"is invalid: "+strings.TrimPrefix(first.FieldPath+": ", ": ")+first.Problem)
 		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
 			(h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.InvalidObjects = append(r.set.InvalidObjects, first)
-			r.set.mesh.invalidObjects[s.Object] = first
+			r.set.meshDetails.invalidObjects[s.Object] = first
 			k := SkippedInput{File: first.File, Line: first.Line, Reason: "has an invalid " + first.Object + ": " +
-				strings.TrimPrefix(first.Field+": ", ": ") + first.Problem}
-			if topologyPattern.Match(s.text) {
+				strings.TrimPrefix(first.FieldPath+": ", ": ") + first.Problem}
+			if meshTopologyPattern.Match(s.text) {
 				k.Impact = ImpactTopology
 			}
 			r.recordSkipped(k, s.text)
@@ -106,12 +106,12 @@ func (r *reader) resolveInvalidObjects() {
 // resolveDeferredDumps reads the Envoy configurations found in a repository,
 // but only if the repository has no policies. Otherwise the configurations
 // would be evaluated instead of the policies.
-func (r *reader) resolveDeferredDumps() {
-	for _, d := range r.deferredDumps {
+func (r *manifestReader) readDeferredEnvoyConfigs() {
+	for _, d := range r.deferredEnvoyConfigs {
 		if len(r.set.Policies) > 0 {
-			r.omit(d.place, "document", "is an Envoy configuration; pass the file by itself to evaluate it")
+			r.recordOmittedInput(d.location, "document", "is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {
-			r.readEnvoyConfig(d.place, d.node)
+			r.readEnvoyConfig(d.location, d.documentNode)
 		}
 	}
 }

@@ -4,12 +4,12 @@ package manifest
 // Fields of type ignoredField, and the names listed in an "others" tag, are
 // accepted but not read.
 
-type objectHeader struct {
-	APIVersion string       `json:"apiVersion"`
-	Kind       string       `json:"kind"`
-	Metadata   objectMeta   `json:"metadata"`
-	Spec       *node        `json:"spec"`
-	Status     ignoredField `json:"status"`
+type objectEnvelope struct {
+	APIVersion string        `json:"apiVersion"`
+	Kind       string        `json:"kind"`
+	Metadata   objectMeta    `json:"metadata"`
+	Spec       *documentNode `json:"spec"`
+	Status     ignoredField  `json:"status"`
 }
 
 type objectMeta struct {
@@ -43,11 +43,11 @@ type serviceSpec struct {
 }
 
 type servicePort struct {
-	Name        string `json:"name"`
-	Protocol    string `json:"protocol"`
-	AppProtocol string `json:"appProtocol"`
-	Port        uint16 `json:"port"`
-	TargetPort  *node  `json:"targetPort"` // a number or a container port name
+	Name        string        `json:"name"`
+	Protocol    string        `json:"protocol"`
+	AppProtocol string        `json:"appProtocol"`
+	Port        uint16        `json:"port"`
+	TargetPort  *documentNode `json:"targetPort"` // a number or a container port name
 
 	_ ignoredField `others:"nodePort"`
 }
@@ -69,8 +69,8 @@ type podSpec struct {
 }
 
 type container struct {
-	Name  string `json:"name"`
-	Ports *node  `json:"ports"`
+	Name  string        `json:"name"`
+	Ports *documentNode `json:"ports"`
 
 	_ ignoredField `others:"image imagePullPolicy command args workingDir envFrom env resources resizePolicy restartPolicy restartPolicyRules volumeMounts volumeDevices livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext stdin stdinOnce tty"`
 }

@@ -60,10 +60,10 @@ func TestLoadWalksDirectory(t *testing.T) {
 	if got := strings.Join(names, " "); got != "y z b m" {
 		t.Errorf("read %s", got)
 	}
-	if len(set.Ignored) != 3 { // notes.txt, kustomization.yaml, cases.yaml
-		t.Errorf("ignored: %v", set.Ignored)
+	if len(set.IgnoredInputs) != 3 { // notes.txt, kustomization.yaml, cases.yaml
+		t.Errorf("ignored: %v", set.IgnoredInputs)
 	}
-	if p := set.Policies[1].PlaceOf("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
+	if p := set.Policies[1].FieldLocation("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
 		t.Errorf("at %s", p)
 	}
 }
@@ -125,14 +125,14 @@ func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 		"kind: List\nitems: x\n":          `expected a list, got a string ("x")`,
 		"[{\"kind\": 1}, {\"a\": 1}] x\n": "invalid YAML",
 	} {
-		_, err := Read([]Source{{Name: "x.yaml", Data: []byte(text)}}, Options{})
+		_, err := Read([]SourceFile{{Name: "x.yaml", Data: []byte(text)}}, Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text[:min(len(text), 60)], err, want)
 		}
 	}
 	merged := "status: {x: &x {name: p}}\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: " +
 		"{<<: *x, namespace: ns}\n"
-	_, err := Read([]Source{{Name: "x.yaml", Data: []byte(merged)}}, Options{})
+	_, err := Read([]SourceFile{{Name: "x.yaml", Data: []byte(merged)}}, Options{})
 	if err != nil {
 		t.Errorf("merge keys: %v", err)
 	}
@@ -157,17 +157,17 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Add([]byte(`{"configs": [{"@type": "type.googleapis.com/envoy.admin.v3.ListenersConfigDump", "dynamic_listeners": [{"active_state": {"listener": {"filter_chains": [{}]}}}]}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		set, err := Read([]Source{{Name: "x", Data: data}}, Options{})
+		set, err := Read([]SourceFile{{Name: "x", Data: data}}, Options{})
 		if (set == nil) == (err == nil) || err != nil && err.Error() == "" {
 			t.Errorf("%v %v", set, err)
 		}
 		if set == nil {
 			return
 		}
-		for i := range set.Chains {
-			_, _ = set.Chains[i].Compile()
+		for i := range set.FilterChains {
+			_, _ = set.FilterChains[i].Compile()
 		}
-		_, _ = set.Target(TargetOptions{})
+		_, _ = set.ResolveTarget(TargetOptions{})
 	})
 }
 
@@ -179,7 +179,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
 		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
-	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedCount != 5 || len(set.Policies) != 1 {
+	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedInputCount != 5 || len(set.Policies) != 1 {
 		t.Errorf("%+v %v", set, err)
 	}
 	for name, text := range map[string]string{
@@ -220,10 +220,10 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedCount != 6 ||
+	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedInputCount != 6 ||
 		strings.Join(set.MatchedExcludes, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
-			len(set.Mesh.Workloads), set.Conflicts, set.OmittedCount, set.MatchedExcludes)
+			len(set.Mesh.Workloads), set.Conflicts, set.OmittedInputCount, set.MatchedExcludes)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {
@@ -280,7 +280,7 @@ func TestKustomizationIsBuilt(t *testing.T) {
 // TestServiceWithoutNamespace verifies that choosing a Service whose manifest
 // has no namespace gives an error that explains how to set one.
 func TestServiceWithoutNamespace(t *testing.T) {
-	sources := []Source{
+	sources := []SourceFile{
 		{
 			Name: "in.yaml",
 			Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: " +
@@ -292,7 +292,7 @@ func TestServiceWithoutNamespace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); (err != nil) != (want != "") ||
+		if _, err := set.ChooseTarget(TargetOptions{TargetName: "Service/shop/cart"}); (err != nil) != (want != "") ||
 			err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("with namespace %q: %v", namespace, err)
 		}
@@ -317,7 +317,7 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); err == nil ||
+	if _, err := set.ChooseTarget(TargetOptions{TargetName: "Service/shop/cart"}); err == nil ||
 		!strings.Contains(err.Error(), "Service/default/cart is, and "+
 			"a kustomization may change its namespace") {
 		t.Errorf("got %v", err)

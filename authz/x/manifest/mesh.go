@@ -31,7 +31,7 @@ type labels = map[string]string
 // known, since a Namespace may appear later in the input. It also keeps the
 // details for which istio.Mesh has no fields.
 type meshState struct {
-	namespaces            map[string]labels
+	namespaceLabels       map[string]labels
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
@@ -39,12 +39,12 @@ type meshState struct {
 	// ingressUseWaypoint holds the value of the istio.io/ingress-use-waypoint
 	// label of each Service that has it.
 	ingressUseWaypoint      map[istio.Object]string
-	addresses               map[istio.Object]netip.Addr
-	classicGatewaySelectors []labels                  // pod labels of classic gateways
-	routes                  map[istio.Object][]*Route // by destination Service
-	routeTables             map[string]*[]routeMatch  // HTTPRoute matches by parents and hosts
-	invalidObjects          map[istio.Object]*Error   // see Set.InvalidObjects
-	callers                 callerIndex
+	serviceAddresses        map[istio.Object]netip.Addr
+	classicGatewaySelectors []labels                         // pod labels of classic gateways
+	routes                  map[istio.Object][]*RewriteRoute // by destination Service
+	routeMatchesByParent    map[string]*[]routeMatch         // HTTPRoute matches by parents and hosts
+	invalidObjects          map[istio.Object]*Error          // see Set.InvalidObjects
+	trafficIndex            observedTrafficIndex
 	gatewayPodLabels        map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
@@ -58,29 +58,29 @@ type portKey struct {
 
 type parsedService struct {
 	istio.Service
-	place       Place
+	location    SourceLocation
 	labels      labels
 	targetPorts map[string]string // by Service port, as written
 }
 
 type parsedWorkload struct {
 	istio.Workload
-	place       Place
+	location    SourceLocation
 	annotations labels
 	pod         podSpec
 	hasOwner    bool // has ownerReferences
 }
 
-func (r *reader) readNamespace(o *object) {
+func (r *manifestReader) readNamespace(o *kubeObject) {
 	if !o.decodeSpec(&namespaceSpec{}) {
 		return
 	}
 	if r.checkNamespaceConsistent(o) {
-		r.set.mesh.namespaces[o.Metadata.Name] = o.Metadata.Labels
+		r.set.meshDetails.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
 	}
 }
 
-func (r *reader) readService(o *object) {
+func (r *manifestReader) readService(o *kubeObject) {
 	var spec serviceSpec
 	if !o.decodeSpec(&spec) {
 		return
@@ -99,17 +99,17 @@ func (r *reader) readService(o *object) {
 			name = "grpc-web"
 		}
 		s.Ports = append(s.Ports, istio.Port{Number: p.Port, HTTP: isHTTPPort(cmp.Or(p.AppProtocol, name), p.Port)})
-		if p.TargetPort != nil && p.TargetPort.text != "" {
-			to[strconv.Itoa(int(p.Port))] = p.TargetPort.text
+		if p.TargetPort != nil && p.TargetPort.scalarText != "" {
+			to[strconv.Itoa(int(p.Port))] = p.TargetPort.scalarText
 		}
 	}
 	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
-		r.set.mesh.addresses[s.Object] = ip
+		r.set.meshDetails.serviceAddresses[s.Object] = ip
 	}
-	r.set.mesh.services = append(r.set.mesh.services, parsedService{s, o.place, o.Metadata.Labels, to})
+	r.set.meshDetails.services = append(r.set.meshDetails.services, parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
-func (r *reader) readServiceEntry(o *object) {
+func (r *manifestReader) readServiceEntry(o *kubeObject) {
 	spec := &networkingv1.ServiceEntry{}
 	before := len(o.errs)
 	if o.decodeProto("spec", o.Spec, spec, false); len(o.errs) > before {
@@ -121,11 +121,11 @@ func (r *reader) readServiceEntry(o *object) {
 		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
-	r.set.mesh.callers.addHosts(s.Object, spec.GetHosts())
+	r.set.meshDetails.trafficIndex.addServiceEntryHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
-		if ip, err := netip.ParseAddr(a); err == nil && !r.set.mesh.addresses[s.Object].IsValid() {
-			r.set.mesh.addresses[s.Object] = ip
+		if ip, err := netip.ParseAddr(a); err == nil && !r.set.meshDetails.serviceAddresses[s.Object].IsValid() {
+			r.set.meshDetails.serviceAddresses[s.Object] = ip
 		}
 	}
 	to := map[string]string{}
@@ -136,7 +136,7 @@ func (r *reader) readServiceEntry(o *object) {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
 		}
 	}
-	r.set.mesh.services = append(r.set.mesh.services, parsedService{s, o.place, o.Metadata.Labels, to})
+	r.set.meshDetails.services = append(r.set.meshDetails.services, parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
 // isHTTPPort reports whether Istio's protocol selection treats a port as HTTP.
@@ -152,7 +152,7 @@ func isHTTPPort(protocol string, port uint16) bool {
 	return !slices.Contains([]uint16{25, 53, 3306, 27017}, port)
 }
 
-func (r *reader) readGateway(o *object) {
+func (r *manifestReader) readGateway(o *kubeObject) {
 	var spec gatewaySpec
 	if !o.decodeSpec(&spec) {
 		return
@@ -166,15 +166,15 @@ func (r *reader) readGateway(o *object) {
 	}) {
 		r.set.Mesh.Gateways = append(r.set.Mesh.Gateways, g)
 		given := o.Metadata.Labels
-		if own := o.Spec.get("infrastructure").get("labels"); own != nil {
+		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
 		}
-		r.set.mesh.gatewayPodLabels[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
+		r.set.meshDetails.gatewayPodLabels[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
 	}
 }
 
 // readWorkload reads a Pod or a pod controller such as a Deployment.
-func (r *reader) readWorkload(o *object) {
+func (r *manifestReader) readWorkload(o *kubeObject) {
 	meta, pod := o.Metadata, podSpec{}
 	switch o.Kind {
 	case "Pod":
@@ -199,26 +199,26 @@ func (r *reader) readWorkload(o *object) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.set.mesh.classicGatewaySelectors = append(r.set.mesh.classicGatewaySelectors, meta.Labels)
+		r.set.meshDetails.classicGatewaySelectors = append(r.set.meshDetails.classicGatewaySelectors, meta.Labels)
 	}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, p := range c.Ports.elements() {
-			if name := p.stringField("name"); name != "" && p.get("containerPort") != nil {
-				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name}, p.get("containerPort").text
-				if other, again := r.set.mesh.portMappings[at]; again && other != to {
+			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
+				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name}, p.memberValue("containerPort").scalarText
+				if other, again := r.set.meshDetails.portMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
-				r.set.mesh.portMappings[at] = to
+				r.set.meshDetails.portMappings[at] = to
 			}
 		}
 	}
-	r.set.mesh.workloads = append(r.set.mesh.workloads, parsedWorkload{
+	r.set.meshDetails.workloads = append(r.set.meshDetails.workloads, parsedWorkload{
 		istio.Workload{
 			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
 			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
-		}, o.place, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
+		}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
 	})
-	r.set.mesh.callers.addCaller(o, r.set.mesh.workloads[len(r.set.mesh.workloads)-1])
+	r.set.meshDetails.trafficIndex.addPodOrCronJob(o, r.set.meshDetails.workloads[len(r.set.meshDetails.workloads)-1])
 }
 
 // ownerName returns the name of the controller, such as a Deployment or
@@ -237,19 +237,19 @@ func ownerName(meta *objectMeta) string {
 
 // resolveMesh determines the waypoint of each Service and workload. It is
 // called after all namespaces have been read.
-func (r *reader) resolveMesh() {
+func (r *manifestReader) resolveWaypoints() {
 	m := &r.set.Mesh
 	m.RootNamespace = r.set.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.set.mesh.namespaces) == 0 || len(r.set.mesh.services) == 0 || len(m.Gateways) == 0 ||
+	m.Partial = len(r.set.meshDetails.namespaceLabels) == 0 || len(r.set.meshDetails.services) == 0 || len(m.Gateways) == 0 ||
 		len(r.set.InvalidObjects) > 0
-	for name := range r.set.mesh.conflictingNamespaces {
-		delete(r.set.mesh.namespaces, name)
+	for name := range r.set.meshDetails.conflictingNamespaces {
+		delete(r.set.meshDetails.namespaceLabels, name)
 	}
 	r.resolveServices()
 	r.resolveWorkloads()
-	r.set.mesh.services, r.set.mesh.workloads = nil, nil
+	r.set.meshDetails.services, r.set.meshDetails.workloads = nil, nil
 }
 
 func workloadObject(namespace, name string) istio.Object {
@@ -259,11 +259,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.mesh.portMappings[portKey{service, strconv.Itoa(int(port))}]
+	to, ok := s.meshDetails.portMappings[portKey{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.mesh.portMappings[portKey{workloadObject(w.Namespace, w.Name), to}]; ok {
+	if name, ok := s.meshDetails.portMappings[portKey{workloadObject(w.Namespace, w.Name), to}]; ok {
 		to = name
 	}
 	n, err := strconv.ParseUint(to, 10, 16)
@@ -300,9 +300,9 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 // through its waypoint. They do so only if the istio.io/ingress-use-waypoint
 // label on the Service or its Namespace enables it.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	value, own := s.mesh.ingressUseWaypoint[service]
+	value, own := s.meshDetails.ingressUseWaypoint[service]
 	if !own {
-		value = s.mesh.namespaces[service.Namespace][labelIngressUseWaypoint]
+		value = s.meshDetails.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
 	}
 	uses, err := strconv.ParseBool(value)
 	return err == nil && uses
@@ -311,20 +311,20 @@ func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
 // NamespaceMode returns the data plane mode of the pods in namespace that do
 // not override it.
 func (s *Set) NamespaceMode(namespace string) istio.Mode {
-	return s.mesh.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
+	return s.meshDetails.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
 }
 
 // NamespaceWaypoint returns the waypoint of the Services in namespace that do
 // not specify their own. The result known is false if the Namespace is not in
 // the input.
 func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known bool) {
-	return s.mesh.resolveWaypoint(namespace, nil), s.mesh.hasNamespace(namespace)
+	return s.meshDetails.resolveWaypoint(namespace, nil), s.meshDetails.hasNamespace(namespace)
 }
 
 func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object {
 	from := own
 	if _, ok := own[labelUseWaypoint]; !ok {
-		from = m.namespaces[namespace]
+		from = m.namespaceLabels[namespace]
 	}
 	name := from[labelUseWaypoint]
 	if name == "" || name == "none" {
@@ -341,7 +341,7 @@ func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object 
 // takes precedence over ambient mode, because ztunnel ignores pods that have
 // one.
 func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
-	ns := m.namespaces[w.Namespace]
+	ns := m.namespaceLabels[w.Namespace]
 	for _, c := range slices.Concat(w.pod.Containers, w.pod.InitContainers) {
 		if c.Name == "istio-proxy" {
 			return istio.HasSidecar
@@ -373,6 +373,6 @@ func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 // hasNamespace reports whether the input defines the Namespace. If it does not,
 // the settings that depend on the Namespace's labels are unknown.
 func (m *meshState) hasNamespace(namespace string) bool {
-	_, ok := m.namespaces[namespace]
+	_, ok := m.namespaceLabels[namespace]
 	return ok
 }

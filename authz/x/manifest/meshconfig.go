@@ -14,21 +14,21 @@ import (
 
 // isMeshConfig reports whether the keys of the document n identify it as a
 // MeshConfig or as Helm values that contain one.
-func isMeshConfig(n *node) bool {
-	return n.get("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
+func isMeshConfig(n *documentNode) bool {
+	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
 }
 
 // isMostlyMeshConfig is a stricter form of isMeshConfig for files that were not
 // named explicitly. It requires a meshConfig key or a majority of MeshConfig
 // fields, because the values of other charts share some keys with MeshConfig.
-func isMostlyMeshConfig(n *node) bool {
+func hasMostlyMeshConfigFields(n *documentNode) bool {
 	count := 0
 	for _, m := range n.members {
 		if isMeshConfigField(m) {
 			count++
 		}
 	}
-	return n.get("meshConfig") != nil || 2*count > len(n.members)
+	return n.memberValue("meshConfig") != nil || 2*count > len(n.members)
 }
 
 func isMeshConfigField(m objectMember) bool {
@@ -42,11 +42,11 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 
 // readConfigMap reads the MeshConfig from istiod's ConfigMap, which is named
 // istio or istio-<revision>.
-func (r *reader) readConfigMap(o *object) {
-	r.recordVariables(o.node.get("data"))
-	mesh := o.node.get("data").get("mesh")
+func (r *manifestReader) readConfigMap(o *kubeObject) {
+	r.recordPlaceholderValues(o.node.memberValue("data"))
+	mesh := o.node.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
-		r.ignore(o.place, o.String(), "does not contain a MeshConfig")
+		r.recordIgnoredInput(o.location, o.String(), "does not contain a MeshConfig")
 		return
 	}
 	first := mesh.line
@@ -54,17 +54,17 @@ func (r *reader) readConfigMap(o *object) {
 		first-- // the value starts on the key's line
 	}
 	inner := &objectDecoder{}
-	p := parser{lineOffset: first, onError: func(line int, problem string) {
-		o.errs = append(o.errs, &Error{Place: Place{Line: line}, Field: "data.mesh", Problem: problem})
+	p := documentParser{lineOffset: first, onError: func(line int, problem string) {
+		o.errs = append(o.errs, &Error{SourceLocation: SourceLocation{Line: line}, FieldPath: "data.mesh", Problem: problem})
 	}}
-	n := p.parseYAML([]byte(mesh.text))
+	n := p.parseYAML([]byte(mesh.scalarText))
 	if n == nil {
-		n = &node{line: mesh.line, kind: kindObject}
+		n = &documentNode{line: mesh.line, kind: kindObject}
 	}
 	inner.root = n
-	r.readMeshConfig(inner, "", n, o.place)
+	r.readMeshConfig(inner, "", n, o.location)
 	for _, e := range inner.errs {
-		e.Field = strings.TrimSuffix("data.mesh: "+e.Field, ": ")
+		e.FieldPath = strings.TrimSuffix("data.mesh: "+e.FieldPath, ": ")
 	}
 	o.errs = append(o.errs, inner.errs...)
 }
@@ -72,25 +72,25 @@ func (r *reader) readConfigMap(o *object) {
 // readInstallConfig reads the MeshConfig from a resource that installs Istio:
 // an IstioOperator, the Sail operator's Istio resource, or a Flux or Argo CD
 // release of the Helm chart. All other fields are ignored.
-func (r *reader) readInstallConfig(o *object) {
+func (r *manifestReader) readInstallConfig(o *kubeObject) {
 	r.skipEmbeddedPolicies(o)
-	if !installsIstiod(chartOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
-		r.ignore(o.place, o.String(), "does not install istiod")
+	if !installsIstiod(chartNameOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
+		r.recordIgnoredInput(o.location, o.String(), "does not install istiod")
 		return
 	}
 	for _, path := range []string{"meshConfig", "values.meshConfig", "source.helm.valuesObject.meshConfig"} {
 		mesh := o.Spec
 		for step := range strings.SplitSeq(path, ".") {
-			mesh = mesh.get(step)
+			mesh = mesh.memberValue(step)
 		}
 		if mesh != nil {
-			r.readMeshConfig(&o.objectDecoder, "spec."+path, mesh, o.place)
+			r.readMeshConfig(&o.objectDecoder, "spec."+path, mesh, o.location)
 		}
 	}
 }
 
-func (r *reader) readMeshConfig(p *objectDecoder, path string, n *node, at Place) {
-	if inner := n.get("meshConfig"); inner != nil {
+func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *documentNode, at SourceLocation) {
+	if inner := n.memberValue("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
 	if r.fromDirectory {
@@ -100,12 +100,12 @@ func (r *reader) readMeshConfig(p *objectDecoder, path string, n *node, at Place
 	p.decodeProto(path, n, config, true)
 	if r.set.MeshConfig != nil {
 		if !sameMeshConfig(r.set.MeshConfig, config) {
-			p.errorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigPlace, msgPassAppliedOnly)
-			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigPlace.File
+			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation, msgPassOnlyAppliedManifests)
+			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return
 	}
-	r.set.MeshConfig, r.meshConfigPlace = config, at
+	r.set.MeshConfig, r.meshConfigLocation = config, at
 }
 
 // policyRelevantFields lists the MeshConfig fields that affect authorization.
@@ -116,15 +116,15 @@ var policyRelevantFields = []string{
 // dropIrrelevantInvalidFields returns a copy of the MeshConfig n without the
 // fields that cannot be decoded and do not affect authorization. A repository
 // can contain MeshConfigs for many Istio releases.
-func (r *reader) dropIrrelevantInvalidFields(path string, n *node, at Place) *node {
+func (r *manifestReader) dropIrrelevantInvalidFields(path string, n *documentNode, at SourceLocation) *documentNode {
 	out := *n
 	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
 		one := objectDecoder{root: n}
-		one.decodeProto(path, &node{line: m.line, kind: kindObject, members: []objectMember{m}},
+		one.decodeProto(path, &documentNode{line: m.line, kind: kindObject, members: []objectMember{m}},
 			&meshconfig.MeshConfig{}, true)
 		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {
-			r.ignore(at, "MeshConfig "+m.name, one.errs[0].Problem)
+			r.recordIgnoredInput(at, "MeshConfig "+m.name, one.errs[0].Problem)
 		}
 		return left
 	})
@@ -157,7 +157,7 @@ func (s *Set) PathNormalization() string {
 
 // ParseNormalization returns the normalization options for a MeshConfig path
 // normalization mode, such as MERGE_SLASHES.
-func ParseNormalization(mode string) (pathnorm.Options, error) {
+func ParsePathNormalization(mode string) (pathnorm.Options, error) {
 	switch mode {
 	case "NONE":
 		return pathnorm.None, nil

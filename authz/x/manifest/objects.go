@@ -13,11 +13,11 @@ import (
 // A kindHandler describes a supported Kubernetes kind and reads the body of its
 // objects after the header has been decoded.
 type kindHandler struct {
-	group         string   // API group
-	versions      []string // supported API versions
-	clusterScoped bool     // objects have no namespace
-	extraFields   []string // other than metadata, spec and status
-	read          func(r *reader, o *object)
+	group               string   // API group
+	versions            []string // supported API versions
+	clusterScoped       bool     // objects have no namespace
+	extraTopLevelFields []string // other than metadata, spec and status
+	readObject          func(r *manifestReader, o *kubeObject)
 	// affectsEnforcement is true if objects of this kind determine where
 	// policies are enforced, and false if they only describe pods.
 	affectsEnforcement bool
@@ -25,28 +25,28 @@ type kindHandler struct {
 
 // isRelevant reports whether o contributes to the Set. Of all ConfigMaps, only
 // istiod's does.
-func (o *object) isRelevant() bool {
+func (o *kubeObject) isRelevantToPolicies() bool {
 	return o.Kind != "ConfigMap" || isMeshConfigMap(o.Metadata.Name)
 }
 
 // newKindHandlers returns the handlers for the kinds that affect authorization,
 // keyed by kind. All other kinds are ignored.
 func newKindHandlers() map[string]kindHandler {
-	pods := func(r *reader, o *object) { r.readWorkload(o) }
+	pods := func(r *manifestReader, o *kubeObject) { r.readWorkload(o) }
 	return map[string]kindHandler{
 		"AuthorizationPolicy": {
-			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readPolicy, true,
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readPolicy, true,
 		},
 		"RequestAuthentication": {
-			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readAuthentication, true,
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readAuthentication, true,
 		},
-		"Namespace": {"", []string{"v1"}, true, nil, (*reader).readNamespace, true},
-		"Service":   {"", []string{"v1"}, false, nil, (*reader).readService, true},
+		"Namespace": {"", []string{"v1"}, true, nil, (*manifestReader).readNamespace, true},
+		"Service":   {"", []string{"v1"}, false, nil, (*manifestReader).readService, true},
 		"ServiceEntry": {
-			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil, (*reader).readServiceEntry, true,
+			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil, (*manifestReader).readServiceEntry, true,
 		},
 		"Gateway": {
-			"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readGateway, true,
+			"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readGateway, true,
 		},
 		"Pod":         {"", []string{"v1"}, false, nil, pods, false},
 		"Deployment":  {"apps", []string{"v1"}, false, nil, pods, false},
@@ -56,35 +56,35 @@ func newKindHandlers() map[string]kindHandler {
 		"Job":         {"batch", []string{"v1"}, false, nil, pods, false},
 		"CronJob":     {"batch", []string{"v1"}, false, nil, pods, false},
 		"ConfigMap": {
-			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"}, (*reader).readConfigMap, true,
+			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"}, (*manifestReader).readConfigMap, true,
 		},
 		"IstioOperator": {
-			"install.istio.io", []string{"v1alpha1"}, false, nil, (*reader).readInstallConfig, true,
+			"install.istio.io", []string{"v1alpha1"}, false, nil, (*manifestReader).readInstallConfig, true,
 		},
 		"Istio": {
-			"sailoperator.io", []string{"v1", "v1alpha1"}, true, nil, (*reader).readInstallConfig, true,
+			"sailoperator.io", []string{"v1", "v1alpha1"}, true, nil, (*manifestReader).readInstallConfig, true,
 		},
 		"HelmRelease": {
 			"helm.toolkit.fluxcd.io", []string{"v2", "v2beta1", "v2beta2"}, false, nil,
-			(*reader).readInstallConfig, true,
+			(*manifestReader).readInstallConfig, true,
 		},
 		"Application": {
-			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"}, (*reader).readInstallConfig, true,
+			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"}, (*manifestReader).readInstallConfig, true,
 		},
 	}
 }
 
 // An object is a Kubernetes object that is being read.
-type object struct {
-	objectHeader
+type kubeObject struct {
+	objectEnvelope
 	objectDecoder
-	place           Place
-	node            *node
-	firstDefinition *definition // earlier object with the same name
+	location        SourceLocation
+	node            *documentNode
+	firstDefinition *objectDefinition // earlier object with the same name
 }
 
 // String returns the kind, namespace and name of o for use in messages.
-func (o *object) String() string {
+func (o *kubeObject) String() string {
 	name := o.Metadata.Name
 	if o.Metadata.Namespace != "" && name != "" {
 		name = o.Metadata.Namespace + "/" + name
@@ -92,18 +92,18 @@ func (o *object) String() string {
 	return strings.TrimSpace(o.Kind + " " + name)
 }
 
-func (r *reader) originOf(o *object) origin {
-	return origin{o.place, r.currentSpan, r.reparser, r.findProvenance(o)}
+func (r *manifestReader) originOf(o *kubeObject) objectOrigin {
+	return objectOrigin{o.location, r.currentObjectSpan, r.reparser, r.findProvenance(o)}
 }
 
 // readObject reads the Kubernetes object n. The parameters kind and version are
 // the defaults for an item of a typed list that omits them.
-func (r *reader) readObject(at Place, n *node, kind, version string) {
+func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, version string) {
 	n = withNamespace(n, r.namespaceOverride)
-	o := &object{objectDecoder: objectDecoder{root: n, fieldCache: r.fieldCache}, place: at, node: n}
+	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.fieldCache}, location: at, node: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicyKind(kind) {
-		defer r.deferErrors(len(r.errors), n)
+		defer r.deferObjectErrors(len(r.errors), n)
 	}
 	if k := n.stringField("kind"); k != "" {
 		o.Kind = k
@@ -113,36 +113,36 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 	}
 	h, known := r.handlerOf(o)
 	if !known {
-		r.collectErrors(at, o.loadName(n), &o.objectDecoder)
+		r.collectErrors(at, o.readNameAndDescribe(n), &o.objectDecoder)
 		return
 	}
 	rest := *n
 	rest.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
-		return slices.Contains(h.extraFields, m.name)
+		return slices.Contains(h.extraTopLevelFields, m.name)
 	})
-	o.decode("", &rest, &o.objectHeader)
+	o.decode("", &rest, &o.objectEnvelope)
 	switch {
 	case o.Kind == "IstioOperator": // istioctl install needs no metadata
 	case o.Metadata.Name == "" && len(o.errs) == 0:
-		o.objectDecoder.errorAt("metadata", "name is missing")
+		o.objectDecoder.addErrorAt("metadata", "name is missing")
 	case h.clusterScoped:
 		o.Metadata.Namespace = ""
 	case o.Metadata.Namespace == "":
 		o.Metadata.Namespace = r.options.Namespace
 		r.recordMissingNamespace(o)
 	}
-	if o.Metadata.Name != "" && o.isRelevant() {
+	if o.Metadata.Name != "" && o.isRelevantToPolicies() {
 		key := o.String()
 		if first, ok := r.definitions[key]; ok {
 			o.firstDefinition = &first
 		} else {
-			r.definitions[key] = definition{o.place, r.set.nextIndex(o.Kind)}
+			r.definitions[key] = objectDefinition{o.location, r.set.nextIndexForKind(o.Kind)}
 		}
 	}
 	if isPolicyKind(o.Kind) {
 		before := len(o.errs)
-		o.reportPlaceholders("metadata.name", n.get("metadata").get("name"))
-		o.reportPlaceholders("metadata.namespace", n.get("metadata").get("namespace"))
+		o.reportPlaceholders("metadata.name", n.memberValue("metadata").memberValue("name"))
+		o.reportPlaceholders("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
 		o.reportPlaceholders("spec", o.Spec)
 		if r.inRepository() && len(o.errs) > before {
 			r.skipPolicy(o, o.errs[before].Problem)
@@ -151,10 +151,10 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 		}
 	}
 	// Even after errors, to report them all.
-	h.read(r, o)
+	h.readObject(r, o)
 	// A Job only sends requests, so no policy depends on it.
 	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) {
-		r.omit(at, o.String(), "is invalid: "+o.errs[0].Problem)
+		r.recordOmittedInput(at, o.String(), "is invalid: "+o.errs[0].Problem)
 		return
 	}
 	r.collectErrors(at, o.String(), &o.objectDecoder)
@@ -162,42 +162,42 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 
 // recordMissingNamespace records that o does not specify a namespace, unless
 // the caller provided one in Options.Namespace.
-func (r *reader) recordMissingNamespace(o *object) {
+func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 	if r.options.Namespace != defaultNamespace {
 		return
 	}
-	r.set.missingNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	r.set.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
 	if !r.kindHandlers[o.Kind].affectsEnforcement {
-		r.set.missingNamespace["Workload/"] = true
+		r.set.objectsWithoutNamespace["Workload/"] = true
 	}
 }
 
 // reportPlaceholders reports the unresolved template placeholders in n. A
 // policy with such a placeholder would refer to a namespace or client that does
 // not exist.
-func (o *object) reportPlaceholders(path string, n *node) {
+func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
 	if n.isFreeOfPlaceholders() {
 		return // common case; avoids building paths
 	}
-	if n.kind == kindString && placeholderPattern.MatchString(n.text) {
-		o.objectDecoder.errorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
-			placeholderPattern.FindString(n.text))
+	if n.kind == kindString && placeholderPattern.MatchString(n.scalarText) {
+		o.objectDecoder.addErrorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
+			placeholderPattern.FindString(n.scalarText))
 	}
 	for i := range n.members {
 		o.reportPlaceholders(path+"."+n.members[i].name, n.members[i].value)
 	}
-	for i, item := range n.items {
-		o.reportPlaceholders(itemPath(path, i), item)
+	for i, item := range n.listItems {
+		o.reportPlaceholders(listItemPath(path, i), item)
 	}
 }
 
 // isFreeOfPlaceholders reports whether no string in n contains a template
 // placeholder.
-func (n *node) isFreeOfPlaceholders() bool {
+func (n *documentNode) isFreeOfPlaceholders() bool {
 	return n == nil ||
-		(n.kind != kindString || !strings.ContainsAny(n.text, "${") || !placeholderPattern.MatchString(n.text)) &&
+		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") || !placeholderPattern.MatchString(n.scalarText)) &&
 			!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) &&
-			!slices.ContainsFunc(n.items, func(i *node) bool { return !i.isFreeOfPlaceholders() })
+			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
 }
 
 func isPolicyKind(kind string) bool {
@@ -208,16 +208,16 @@ func isPolicyKind(kind string) bool {
 // security.istio.io.
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
-func (o *object) loadName(n *node) string {
-	o.Metadata.Name, o.Metadata.Namespace = n.get("metadata").stringField("name"),
-		n.get("metadata").stringField("namespace")
+func (o *kubeObject) readNameAndDescribe(n *documentNode) string {
+	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
+		n.memberValue("metadata").stringField("namespace")
 	return o.String()
 }
 
 // handlerOf returns the handler for o's kind, or false if o is not read as one
 // of the supported kinds. A supported kind with a misspelled name or an
 // unsupported version is reported as an error instead of being ignored.
-func (r *reader) handlerOf(o *object) (kindHandler, bool) {
+func (r *manifestReader) handlerOf(o *kubeObject) (kindHandler, bool) {
 	group, version, ok := strings.Cut(o.APIVersion, "/")
 	if !ok {
 		group, version = "", o.APIVersion
@@ -228,34 +228,34 @@ func (r *reader) handlerOf(o *object) (kindHandler, bool) {
 		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
-		r.ignore(o.place, o.loadName(o.node), "is not needed by this command")
+		r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "is not needed by this command")
 		return h, false
 	case known && h.group == group && slices.Contains(h.versions, version):
 		return h, true
 	case known && h.group == group || !foreignGroup && isPolicyKind(o.Kind):
-		o.objectDecoder.errorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind,
+		o.objectDecoder.addErrorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind,
 			h.apiVersions())
 		return h, false
 	case group == "security.istio.io" && o.Kind != "PeerAuthentication":
-		o.objectDecoder.errorAt("kind",
+		o.objectDecoder.addErrorAt("kind",
 			"unknown kind %q in %s; expected AuthorizationPolicy, RequestAuthentication or "+
 				"PeerAuthentication", o.Kind, group)
 		return h, false
 	}
 	for kind, meant := range r.kindHandlers {
 		if meant.group == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
-			o.objectDecoder.errorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
+			o.objectDecoder.addErrorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
 			return h, false
 		}
 	}
 	if group == "security.istio.io" { // Only PeerAuthentication gets here.
-		r.readPeerAuthentication(o.place, o.node)
+		r.readPeerAuthentication(o.location, o.node)
 		return h, false
 	}
 	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
-		read(r, o.place, o.node)
+		read(r, o.location, o.node)
 	}
-	r.ignore(o.place, o.loadName(o.node), "does not affect authorization")
+	r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "does not affect authorization")
 	return h, false
 }
 
@@ -267,7 +267,7 @@ func (h kindHandler) apiVersions() string {
 	return strings.Join(all, ", ")
 }
 
-func (r *reader) readPolicy(o *object) {
+func (r *manifestReader) readPolicy(o *kubeObject) {
 	spec := cachedSpec(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{},
 		func(into *securityv1beta1.AuthorizationPolicy) bool {
 			o.decodeProto("spec", o.Spec, into, false)
@@ -277,25 +277,25 @@ func (r *reader) readPolicy(o *object) {
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
 	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.set.Policies[first].Policy, &p) }) {
-		r.set.Policies = append(r.set.Policies, Policy{Policy: p, origin: r.originOf(o)})
+		r.set.Policies = append(r.set.Policies, Policy{Policy: p, objectOrigin: r.originOf(o)})
 	}
 }
 
-func (r *reader) readAuthentication(o *object) {
+func (r *manifestReader) readAuthentication(o *kubeObject) {
 	spec := &securityv1beta1.RequestAuthentication{}
 	o.decodeProto("spec", o.Spec, spec, false)
 	if !r.checkDuplicate(o, func(first int) bool { return proto.Equal(r.set.Authentications[first].Spec, spec) }) {
 		r.set.Authentications = append(r.set.Authentications, RequestAuthentication{
 			RequestAuthentication: istio.RequestAuthentication{
 				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
-			}, origin: r.originOf(o),
+			}, objectOrigin: r.originOf(o),
 		})
 	}
 }
 
 // decodeSpec decodes the spec of a kind that has no protobuf message, and
 // reports whether it succeeded.
-func (o *object) decodeSpec(into any) bool {
+func (o *kubeObject) decodeSpec(into any) bool {
 	if o.Spec == nil {
 		return true
 	}

@@ -12,8 +12,8 @@ import (
 // reader in input order. For large directories, parsing takes much longer than
 // interpreting the result.
 type parseQueue struct {
-	reader  *reader
-	pending []func(*reader)
+	reader       *manifestReader
+	pendingReads []func(*manifestReader)
 }
 
 // parseAheadLimit returns how many files may be parsed before the reader
@@ -22,32 +22,32 @@ type parseQueue struct {
 func parseAheadLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
-func (q *parseQueue) enqueue(f func(*reader)) {
-	q.pending = append(q.pending, f)
-	if len(q.pending) > parseAheadLimit() {
-		q.pending[0](q.reader)
-		q.pending = q.pending[1:]
+func (q *parseQueue) enqueue(f func(*manifestReader)) {
+	q.pendingReads = append(q.pendingReads, f)
+	if len(q.pendingReads) > parseAheadLimit() {
+		q.pendingReads[0](q.reader)
+		q.pendingReads = q.pendingReads[1:]
 	}
 }
 
 func (q *parseQueue) enqueueError(file, problem string) {
-	q.enqueue(func(r *reader) { r.addFileError(file, problem) })
+	q.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
 }
 
 // enqueueSource starts a goroutine that calls read and parses the result, and
 // queues the parsed file for the reader.
-func (q *parseQueue) enqueueSource(read func() (Source, error), fromDirectory bool) {
-	done := make(chan func(*reader), 1)
+func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
+	done := make(chan func(*manifestReader), 1)
 	go func() {
 		s, err := read()
 		if err != nil {
-			done <- func(r *reader) { r.addFileError(s.Name, errorWithoutPath(err)) }
+			done <- func(r *manifestReader) { r.addFileError(s.Name, errorWithoutPath(err)) }
 			return
 		}
 		p := q.reader.options.Cache.parse(s)
-		done <- func(r *reader) { r.readParsedFile(s, p) }
+		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
-	q.enqueue(func(r *reader) {
+	q.enqueue(func(r *manifestReader) {
 		r.fromDirectory = fromDirectory
 		(<-done)(r)
 		r.fromDirectory = false
@@ -55,39 +55,39 @@ func (q *parseQueue) enqueueSource(read func() (Source, error), fromDirectory bo
 }
 
 func (q *parseQueue) finish() (*Set, error) {
-	for _, f := range q.pending {
+	for _, f := range q.pendingReads {
 		f(q.reader)
 	}
-	return q.reader.finish()
+	return q.reader.buildSet()
 }
 
 // A parsedFile holds the documents of a file and the errors from parsing it.
 type parsedFile struct {
-	documents []document
+	documents []parsedDocument
 	errors    Errors
 	text      []byte // UTF-8 content; nil if not decodable
 }
 
-type document struct {
-	place Place
-	*node
+type parsedDocument struct {
+	location SourceLocation
+	*documentNode
 	span sourceSpan
 }
 
 // parseSource parses s as a stream of JSON values or YAML documents.
-func parseSource(s Source) parsedFile {
+func parseSource(s SourceFile) parsedFile {
 	data, err := toUTF8(s.Data)
 	if err != nil {
-		return parsedFile{errors: Errors{{Place: Place{File: s.Name}, Problem: err.Error()}}}
+		return parsedFile{errors: Errors{{SourceLocation: SourceLocation{File: s.Name}, Problem: err.Error()}}}
 	}
 	out := parsedFile{text: data}
 	if looksLikeJSON(data) {
-		var p parser
+		var p documentParser
 		values, err := p.parseJSON(data)
 		if err == nil {
 			for i, n := range values {
-				out.documents = append(out.documents, document{
-					Place{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true},
+				out.documents = append(out.documents, parsedDocument{
+					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true},
 				})
 			}
 			return out
@@ -105,8 +105,8 @@ func parseSource(s Source) parsedFile {
 
 // readParsedFile reads the documents in p, which was parsed from s, and handles
 // its parse errors.
-func (r *reader) readParsedFile(s Source, p parsedFile) {
-	if r.inRepository() && bytes.Contains(p.text, []byte("#@")) && yttPattern.Match(p.text) {
+func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
+	if r.inRepository() && bytes.Contains(p.text, []byte("#@")) && yttTemplatePattern.Match(p.text) {
 		r.skipFile(s.Name, p.text, "is a ytt template; pass the output of ytt instead")
 		return
 	}
@@ -123,8 +123,8 @@ func (r *reader) readParsedFile(s Source, p parsedFile) {
 		r.errors = append(r.errors, p.errors...)
 	}
 	for _, d := range p.documents {
-		r.currentSpan = d.span
-		r.readDocument(d.place, d.node)
+		r.currentObjectSpan = d.span
+		r.readDocument(d.location, d.documentNode)
 	}
 }
 

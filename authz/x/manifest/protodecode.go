@@ -17,7 +17,7 @@ import (
 // If lenient is true, it also accepts proto field names, as Istio does for
 // MeshConfig. It then ignores unknown fields, as istiod does for fields of
 // other releases, unless the name looks like a misspelling of a known field.
-func (p *objectDecoder) decodeProto(path string, n *node, into proto.Message, lenient bool) {
+func (p *objectDecoder) decodeProto(path string, n *documentNode, into proto.Message, lenient bool) {
 	if n == nil || n.kind == kindNull {
 		return
 	}
@@ -27,21 +27,21 @@ func (p *objectDecoder) decodeProto(path string, n *node, into proto.Message, le
 		return
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: lenient}).Unmarshal(n.toJSON(), into); err != nil {
-		p.errorAt(path, "%s", protoErrorMessage(err))
+		p.addErrorAt(path, "%s", protoErrorMessage(err))
 	}
 }
 
-var protoPositionPattern = regexp.MustCompile(`^proto:[\s\x{a0}]*(syntax error )?(\(line \d+:\d+\): )?`)
+var protoErrorPositionPattern = regexp.MustCompile(`^proto:[\s\x{a0}]*(syntax error )?(\(line \d+:\d+\): )?`)
 
 // protoErrorMessage returns the message of a protojson error without its
 // position, which refers to intermediate JSON that the user never sees.
 func protoErrorMessage(err error) string {
-	return strings.ReplaceAll(protoPositionPattern.ReplaceAllString(err.Error(), ""), "\u00a0", " ")
+	return strings.ReplaceAll(protoErrorPositionPattern.ReplaceAllString(err.Error(), ""), "\u00a0", " ")
 }
 
 // checkMessage reports everything in n that protojson would reject. Unlike
 // protojson, it finds all errors and reports them with their field paths.
-func (p *objectDecoder) checkMessage(path string, n *node, m protoreflect.MessageDescriptor, lenient bool) {
+func (p *objectDecoder) checkMessage(path string, n *documentNode, m protoreflect.MessageDescriptor, lenient bool) {
 	if isWellKnownType(m) || n.kind == kindNull {
 		return
 	}
@@ -68,7 +68,7 @@ func (p *objectDecoder) checkMessage(path string, n *node, m protoreflect.Messag
 	}
 }
 
-func (p *objectDecoder) checkField(path string, n *node, f protoreflect.FieldDescriptor, lenient bool) {
+func (p *objectDecoder) checkField(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
 	switch {
 	case n.kind == kindNull:
 	case f.IsMap():
@@ -79,8 +79,8 @@ func (p *objectDecoder) checkField(path string, n *node, f protoreflect.FieldDes
 		}
 	case f.IsList():
 		if p.expectKind(path, n, kindList) {
-			for i, item := range n.items {
-				p.checkValue(itemPath(path, i), item, f, lenient)
+			for i, item := range n.listItems {
+				p.checkValue(listItemPath(path, i), item, f, lenient)
 			}
 		}
 	default:
@@ -88,7 +88,7 @@ func (p *objectDecoder) checkField(path string, n *node, f protoreflect.FieldDes
 	}
 }
 
-func (p *objectDecoder) checkValue(path string, n *node, f protoreflect.FieldDescriptor, lenient bool) {
+func (p *objectDecoder) checkValue(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
 	switch f.Kind() {
 	case protoreflect.MessageKind:
 		if f.Message().FullName() == "google.protobuf.Duration" {
@@ -106,14 +106,14 @@ func (p *objectDecoder) checkValue(path string, n *node, f protoreflect.FieldDes
 			// schema allows integers.
 			return
 		}
-		if !p.expectString(path, n) || values.ByName(protoreflect.Name(n.text)) != nil {
+		if !p.expectString(path, n) || values.ByName(protoreflect.Name(n.scalarText)) != nil {
 			return
 		}
 		var known []string
 		for i := range values.Len() {
 			known = append(known, string(values.Get(i).Name()))
 		}
-		p.errorAt(path, "invalid value %q: must be one of %s", n.text, strings.Join(known, ", "))
+		p.addErrorAt(path, "invalid value %q: must be one of %s", n.scalarText, strings.Join(known, ", "))
 	}
 }
 
@@ -125,10 +125,10 @@ func isWellKnownType(m protoreflect.MessageDescriptor) bool {
 
 // normalizeDuration rewrites a Go duration such as "500ms" or "1m30s" as
 // seconds. istiod accepts that syntax, but protojson does not.
-func normalizeDuration(n *node) {
-	if d, err := time.ParseDuration(n.text); err == nil && n.kind == kindString {
-		if text := strconv.FormatFloat(d.Seconds(), 'f', 9, 64) + "s"; text != n.text {
-			n.text = text
+func normalizeDuration(n *documentNode) {
+	if d, err := time.ParseDuration(n.scalarText); err == nil && n.kind == kindString {
+		if text := strconv.FormatFloat(d.Seconds(), 'f', 9, 64) + "s"; text != n.scalarText {
+			n.scalarText = text
 		}
 	}
 }

@@ -18,27 +18,27 @@ type sourceSpan struct {
 // number of a field. Keeping the nodes of every policy in a large directory
 // would use more memory than everything else combined. The last document is
 // cached because the next lookup is usually in the same document.
-type reparser struct {
-	mu   sync.Mutex
-	last sourceSpan
-	root *node
+type sourceReparser struct {
+	mu         sync.Mutex
+	cachedSpan sourceSpan
+	cachedRoot *documentNode
 }
 
-func (a *reparser) reparse(p *sourceSpan) *node {
+func (a *sourceReparser) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.root == nil || &a.last.data[0] != &p.data[0] || a.last.valueIndex != p.valueIndex {
+	if a.cachedRoot == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.valueIndex != p.valueIndex {
 		// It already parsed without errors.
-		parser := parser{lineOffset: p.lineOffset, onError: func(int, string) {}}
-		a.last, a.root = *p, &node{}
+		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
+		a.cachedSpan, a.cachedRoot = *p, &documentNode{}
 		if !p.isJSON {
-			a.root = parser.parseYAML(p.data)
+			a.cachedRoot = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {
-			a.root = values[p.valueIndex]
+			a.cachedRoot = values[p.valueIndex]
 		}
 	}
 	if p.itemNumber > 0 {
-		return a.root.get("items").items[p.itemNumber-1]
+		return a.cachedRoot.memberValue("items").listItems[p.itemNumber-1]
 	}
-	return a.root
+	return a.cachedRoot
 }

@@ -13,7 +13,7 @@ import (
 // demo, which needs more kinds than a [Set] has, the same parser, types and
 // error messages.
 type Resource struct {
-	Place
+	SourceLocation
 	// APIVersion and Kind are both empty if the document is not a Kubernetes
 	// object.
 	APIVersion, Kind string
@@ -22,39 +22,39 @@ type Resource struct {
 	// Labels is set by [Resource.DecodeMetadata].
 	Labels map[string]string
 
-	root *node
+	root *documentNode
 }
 
 // ReadResources parses source and returns its objects, with lists replaced by
 // their items. If some documents are invalid, it returns the others together
 // with an error of type [Errors].
-func ReadResources(source Source) ([]*Resource, error) {
+func ReadResources(source SourceFile) ([]*Resource, error) {
 	result := parseSource(source)
 	var all []*Resource
-	var add func(at Place, n *node, kind, version string)
-	add = func(at Place, n *node, kind, version string) {
+	var add func(at SourceLocation, n *documentNode, kind, version string)
+	add = func(at SourceLocation, n *documentNode, kind, version string) {
 		kind, version = cmp.Or(n.stringField("kind"), kind), cmp.Or(n.stringField("apiVersion"), version)
-		if itemKind, ok := strings.CutSuffix(kind, "List"); ok && n.get("items") != nil {
-			for _, item := range n.get("items").elements() {
-				add(Place{at.File, at.Document, item.line}, item, itemKind, version)
+		if itemKind, ok := strings.CutSuffix(kind, "List"); ok && n.memberValue("items") != nil {
+			for _, item := range n.memberValue("items").elements() {
+				add(SourceLocation{at.File, at.DocumentNumber, item.line}, item, itemKind, version)
 			}
 			return
 		}
-		metadata := n.get("metadata")
+		metadata := n.memberValue("metadata")
 		r := &Resource{
-			Place: at, APIVersion: version, Kind: kind, root: n,
+			SourceLocation: at, APIVersion: version, Kind: kind, root: n,
 			Namespace: cmp.Or(metadata.stringField("namespace"), defaultNamespace), Name: metadata.stringField("name"),
 		}
-		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.get("spec") != nil; {
+		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.memberValue("spec") != nil; {
 		case looksLikeObject && (kind == "" || version == ""):
 			result.errors = append(result.errors,
-				&Error{Place: at, Problem: "kind and apiVersion must be non-empty strings"})
+				&Error{SourceLocation: at, Problem: "kind and apiVersion must be non-empty strings"})
 		case n.kind != kindNull:
 			all = append(all, r)
 		}
 	}
 	for _, d := range result.documents {
-		add(d.place, d.node, "", "")
+		add(d.location, d.documentNode, "", "")
 	}
 	if len(result.errors) > 0 {
 		return all, result.errors
@@ -84,18 +84,18 @@ func (r *Resource) Group() string {
 // Errorf returns an error for the field at path, such as "spec.rules[0]", with
 // the file and line.
 func (r *Resource) Errorf(path, format string, args ...any) error {
-	return r.check(func(p *objectDecoder) { p.errorAt(path, format, args...) })
+	return r.collectDecodeErrors(func(p *objectDecoder) { p.addErrorAt(path, format, args...) })
 }
 
 // check calls decode and returns the problems that it records.
-func (r *Resource) check(decode func(*objectDecoder)) error {
+func (r *Resource) collectDecodeErrors(decode func(*objectDecoder)) error {
 	p := objectDecoder{root: r.root}
 	decode(&p)
 	if len(p.errs) == 0 {
 		return nil
 	}
 	for _, e := range p.errs {
-		e.File, e.Document, e.Object = r.File, r.Document, r.String()
+		e.File, e.DocumentNumber, e.Object = r.File, r.DocumentNumber, r.String()
 	}
 	return Errors(p.errs)
 }
@@ -103,15 +103,15 @@ func (r *Resource) check(decode func(*objectDecoder)) error {
 // DecodeMetadata validates everything except the spec, and sets r.Labels. The
 // object may have the top-level fields in extra.
 func (r *Resource) DecodeMetadata(extra ...string) error {
-	return r.check(func(p *objectDecoder) {
+	return r.collectDecodeErrors(func(p *objectDecoder) {
 		rest := *r.root
 		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m objectMember) bool {
 			return slices.Contains(extra, m.name)
 		})
-		var h objectHeader
+		var h objectEnvelope
 		p.decode("", &rest, &h)
 		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
-			p.errorAt("metadata", "name is missing")
+			p.addErrorAt("metadata", "name is missing")
 		}
 	})
 }
@@ -120,8 +120,8 @@ func (r *Resource) DecodeMetadata(extra ...string) error {
 // matched by their json tags, and an unknown field is an error. A blank field
 // with the tag `others:"a b"` accepts the fields a and b without reading them.
 func (r *Resource) DecodeSpec(v any) error {
-	return r.check(func(p *objectDecoder) {
-		if spec := r.root.get("spec"); spec != nil {
+	return r.collectDecodeErrors(func(p *objectDecoder) {
+		if spec := r.root.memberValue("spec"); spec != nil {
 			p.decode("spec", spec, v)
 		}
 	})
@@ -129,8 +129,8 @@ func (r *Resource) DecodeSpec(v any) error {
 
 // DecodeMessage decodes the spec into a message of Istio's API, with the rules
 // that istiod uses.
-func (r *Resource) DecodeMessage(m proto.Message) error {
-	return r.check(func(p *objectDecoder) { p.decodeProto("spec", r.root.get("spec"), m, false) })
+func (r *Resource) DecodeProtoSpec(m proto.Message) error {
+	return r.collectDecodeErrors(func(p *objectDecoder) { p.decodeProto("spec", r.root.memberValue("spec"), m, false) })
 }
 
 // JSON returns the whole object as JSON.
@@ -140,7 +140,7 @@ func (r *Resource) JSON() []byte { return r.root.toJSON() }
 // is nil if the field is absent or null.
 type RawJSON []byte
 
-func (j *RawJSON) unmarshalNode(n *node) string {
+func (j *RawJSON) unmarshalNode(n *documentNode) string {
 	*j = n.toJSON()
 	return ""
 }
@@ -168,11 +168,11 @@ func (r *Resource) DecodeService() (*ServiceInfo, error) {
 		return nil, err
 	}
 	info := &ServiceInfo{ClusterIP: spec.ClusterIP, Type: spec.Type, Selector: spec.Selector}
-	return info, r.check(func(p *objectDecoder) {
+	return info, r.collectDecodeErrors(func(p *objectDecoder) {
 		for i, in := range spec.Ports {
 			port := ServicePortInfo{Name: in.Name, Protocol: in.Protocol, AppProtocol: in.AppProtocol, Port: in.Port}
 			if target := in.TargetPort; target != nil && target.kind == kindString {
-				port.TargetPortName = target.text
+				port.TargetPortName = target.scalarText
 			} else if target != nil {
 				p.decode(fmt.Sprintf("spec.ports[%d].targetPort", i), target, &port.TargetPort)
 			}
@@ -217,11 +217,11 @@ func (r *Resource) DecodePods() (*PodInfo, error) {
 	}
 	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		pod.HostNetwork
-	return info, r.check(func(p *objectDecoder) {
+	return info, r.collectDecodeErrors(func(p *objectDecoder) {
 		for field, into := range map[string]any{
 			"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels,
 		} {
-			if n := r.root.valueAt(field); n != nil {
+			if n := r.root.valueAtPath(field); n != nil {
 				p.decode(field, n, into)
 			}
 		}

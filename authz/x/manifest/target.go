@@ -20,7 +20,7 @@ type TargetOptions struct {
 	// For names the target as Service/<namespace>/<name>. The kind can also be
 	// ServiceEntry or Gateway. If For is empty, the input must have only one
 	// possible target.
-	For string
+	TargetName string
 	// Namespace is used if For does not include a namespace. The default is
 	// "default".
 	Namespace string
@@ -55,7 +55,7 @@ func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/"
 // Target resolves the target that c selects, including its waypoint and
 // extension providers. If the selection is ambiguous, the error lists the
 // options.
-func (s *Set) Target(c TargetOptions) (Target, error) {
+func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
 	t := Target{
 		Target: istio.Target{
 			Version: c.Version, RootNamespace: s.RootNamespace(), TCP: c.TCP, TrustDomains: c.TrustDomains,
@@ -76,7 +76,7 @@ func (s *Set) Target(c TargetOptions) (Target, error) {
 			return t, err
 		}
 	}
-	t.Notes = append(t.Notes, s.SetProviders(&t)...)
+	t.Notes = append(t.Notes, s.SetExtensionProviders(&t)...)
 	return t, nil
 }
 
@@ -84,12 +84,12 @@ func (s *Set) Target(c TargetOptions) (Target, error) {
 // only possible target in the input. If the selection is ambiguous, the error
 // lists the options.
 func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
-	if name := c.For; name != "" {
+	if name := c.TargetName; name != "" {
 		o, err := ParseObjectIn(name, c.Namespace)
 		if err != nil {
 			return o, err
 		}
-		if wrong := s.mesh.invalidObjects[o]; wrong != nil && s.findService(o) == nil {
+		if wrong := s.meshDetails.invalidObjects[o]; wrong != nil && s.findService(o) == nil {
 			return o, wrong
 		}
 		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
@@ -124,7 +124,7 @@ func AmbiguousTargetError(all []istio.Object) error {
 // name is then probably misspelled, and evaluating it would give a misleading
 // result.
 func (s *Set) checkServiceExists(o istio.Object) error {
-	if o.Kind != "Service" || s.findService(o) != nil || s.IsReferenced(o) {
+	if o.Kind != "Service" || s.findService(o) != nil || s.IsInTargetRefs(o) {
 		return nil
 	}
 	nearest, least := istio.Object{}, 0
@@ -143,7 +143,7 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
 			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
 	}
-	if s.LacksNamespace(o.Kind, o.Name) {
+	if s.HasObjectWithoutNamespace(o.Kind, o.Name) {
 		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
 			"set the default namespace", ObjectName(o), o.Namespace)
 	}
@@ -167,7 +167,7 @@ func (s *Set) noTargetError() error {
 		if p.Spec.GetSelector() != nil {
 			reason = "has a selector"
 		}
-		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.PlaceOf(""), p.Namespace, p.Name, reason)
+		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.FieldLocation(""), p.Namespace, p.Name, reason)
 	}
 	return errors.New(text + "\nTo enforce a policy at a waypoint, add targetRefs. To evaluate the policies as they " +
 		"are, use --for Service/<namespace>/<name>")
@@ -195,7 +195,7 @@ func (s *Set) checkTargetKinds() error {
 				reason += "; use a selector to match pods by label"
 			}
 			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s",
-				p.PlaceOf(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
+				p.FieldLocation(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
 		}
 	}
 	return nil
@@ -290,8 +290,8 @@ func (s *Set) CandidateTargets() []istio.Object {
 func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
 
 // IsReferenced reports whether any policy lists o in its targetRefs.
-func (s *Set) IsReferenced(o istio.Object) bool {
-	return s.index().policiesByScope[Scope{Object: o}] != nil
+func (s *Set) IsInTargetRefs(o istio.Object) bool {
+	return s.index().policiesByScope[AttachmentScope{Object: o}] != nil
 }
 
 // An AttachmentSpec is the spec of an AuthorizationPolicy or
@@ -351,12 +351,12 @@ func (s *Set) haveSamePolicies(all []istio.Object) bool {
 // applicablePolicyIndexes returns the indexes of the policies that target o or
 // its waypoint.
 func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
-	indexes := s.index().policiesByScope[Scope{Object: o}]
+	indexes := s.index().policiesByScope[AttachmentScope{Object: o}]
 	waypoint := s.knownWaypoint(o)
 	if waypoint == nil {
 		return indexes
 	}
-	indexes = slices.Concat(indexes, s.index().policiesByScope[Scope{Object: *waypoint}])
+	indexes = slices.Concat(indexes, s.index().policiesByScope[AttachmentScope{Object: *waypoint}])
 	slices.Sort(indexes)
 	return slices.Compact(indexes)
 }
@@ -385,11 +385,11 @@ func (s *Set) Ports(o istio.Object) []istio.Port {
 // Address returns the address that clients of o dial: the clusterIP of a
 // Service or the first address of a ServiceEntry. The result is invalid if the
 // input has no address.
-func (s *Set) Address(o istio.Object) netip.Addr { return s.mesh.addresses[o] }
+func (s *Set) ServiceAddress(o istio.Object) netip.Addr { return s.meshDetails.serviceAddresses[o] }
 
 // OnlyPort returns the port number of the Service o if it has exactly one port,
 // and 0 otherwise.
-func (s *Set) OnlyPort(o istio.Object) uint16 {
+func (s *Set) SingleServicePort(o istio.Object) uint16 {
 	if svc := s.findService(o); svc != nil && len(svc.Ports) == 1 {
 		return svc.Ports[0].Number
 	}
@@ -480,7 +480,7 @@ func (s *Set) findWaypoints() []istio.Object {
 // SetProviders sets the extension providers of t from MeshConfig. If the input
 // has no MeshConfig, it assumes that the providers used by t's policies exist
 // and returns a note about that assumption.
-func (s *Set) SetProviders(t *Target) (notes []string) {
+func (s *Set) SetExtensionProviders(t *Target) (notes []string) {
 	if s.MeshConfig != nil {
 		t.Target.Providers = s.MeshConfig.GetExtensionProviders()
 		return nil

@@ -11,15 +11,15 @@ import (
 // parseEachDocument parses each document of a YAML stream separately, as
 // kubectl does. An error in one document does not hide the errors in the
 // following ones.
-func parseEachDocument(name string, data []byte) (documents []document, errs Errors) {
+func parseEachDocument(name string, data []byte) (documents []parsedDocument, errs Errors) {
 	texts, before := SplitDocuments(data)
 	for i, text := range texts {
-		p := parser{lineOffset: before[i], onError: func(line int, problem string) {
-			errs = append(errs, &Error{Place: Place{name, i + 1, line}, Problem: problem})
+		p := documentParser{lineOffset: before[i], onError: func(line int, problem string) {
+			errs = append(errs, &Error{SourceLocation: SourceLocation{name, i + 1, line}, Problem: problem})
 		}}
 		if n := p.parseYAML(text); n != nil {
-			documents = append(documents, document{
-				Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
+			documents = append(documents, parsedDocument{
+				SourceLocation{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
 			})
 		}
 	}
@@ -29,13 +29,13 @@ func parseEachDocument(name string, data []byte) (documents []document, errs Err
 // parseStreamFast is like [parseEachDocument] but uses one decoder for all
 // documents, which saves a third of the garbage and a seventh of the time. It
 // returns nil if the stream has an error or if the result might differ.
-func parseStreamFast(name string, data []byte) (documents []document) {
+func parseStreamFast(name string, data []byte) (documents []parsedDocument) {
 	if !isSimpleStream(data) {
 		return nil
 	}
 	texts, before := SplitDocuments(data)
 	good := true
-	p := parser{onError: func(int, string) { good = false }}
+	p := documentParser{onError: func(int, string) { good = false }}
 	d := yaml.NewDecoder(bytes.NewReader(data))
 	for i, text := range texts {
 		empty := isEmptyDocument(text)
@@ -50,13 +50,13 @@ func parseStreamFast(name string, data []byte) (documents []document) {
 		if empty {
 			continue
 		}
-		n := p.convert(doc.Content[0])
+		n := p.convertYAMLNode(doc.Content[0])
 		// An alias could refer to another document.
-		if !good || p.expandedCount > 0 || n.kind != kindObject {
+		if !good || p.aliasExpansionCount > 0 || n.kind != kindObject {
 			return nil
 		}
-		documents = append(documents, document{
-			Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
+		documents = append(documents, parsedDocument{
+			SourceLocation{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
 		})
 	}
 	if d.Decode(new(yaml.Node)) != io.EOF {

@@ -13,18 +13,18 @@ import (
 
 // A migrationState describes how far the migration has progressed.
 type migrationState struct {
-	filesApplied    int  // number of Plan.Files applied
-	servicesBound   bool // the Services use the waypoint
-	podsRestarted   bool // the pods no longer have sidecars
-	replacedDeleted bool // Plan.Replaced has been deleted
+	appliedFileCount    int  // number of Plan.Files applied
+	servicesUseWaypoint bool // the Services use the waypoint
+	podsRestarted       bool // the pods no longer have sidecars
+	oldResourcesDeleted bool // Plan.Replaced has been deleted
 }
 
 // meshAt returns the mesh as it is in state s. It parses the generated files,
 // so the comparison covers exactly the manifests that the user applies.
-func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
-	var sources []manifest.Source
-	for _, f := range p.Files[:s.filesApplied] {
-		sources = append(sources, manifest.Source{Name: f.Name, Data: f.YAML})
+func (p *Plan) meshInState(s migrationState) (*manifest.Set, error) {
+	var sources []manifest.SourceFile
+	for _, f := range p.Files[:s.appliedFileCount] {
+		sources = append(sources, manifest.SourceFile{Name: f.Name, Data: f.YAML})
 	}
 	added, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
@@ -35,13 +35,13 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 		labels = map[string]string{"istio.io/dataplane-mode": "ambient"}
 	}
 	set := p.originalMesh.Clone(p.Namespace, labels)
-	if s.replacedDeleted {
+	if s.oldResourcesDeleted {
 		set.Policies = slices.DeleteFunc(set.Policies, func(x manifest.Policy) bool {
-			return slices.Contains(p.Replaced,
+			return slices.Contains(p.ReplacedResources,
 				istio.Object{Kind: "AuthorizationPolicy", Namespace: x.Namespace, Name: x.Name})
 		})
 		set.Authentications = slices.DeleteFunc(set.Authentications, func(x manifest.RequestAuthentication) bool {
-			return slices.Contains(p.Replaced,
+			return slices.Contains(p.ReplacedResources,
 				istio.Object{Kind: "RequestAuthentication", Namespace: x.Namespace, Name: x.Name})
 		})
 	}
@@ -59,7 +59,7 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	}
 	for i := range set.Mesh.Services {
 		svc := &set.Mesh.Services[i]
-		if s.servicesBound && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
+		if s.servicesUseWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
 			slices.Contains(p.Services, svc.Name) {
 			svc.Waypoint = waypoint
 		}
@@ -74,12 +74,12 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 
 // A Difference lists the decisions that the migration changes for one
 // destination.
-type Difference struct {
+type DecisionDifference struct {
 	// Target is a Service, a Gateway, or a workload whose pods are called
 	// directly.
-	Target  string              `json:"target"`
-	TCP     bool                `json:"tcp"`
-	Changes []policydiff.Change `json:"changes"`
+	Target  string                      `json:"target"`
+	TCP     bool                        `json:"tcp"`
+	Changes []policydiff.DecisionChange `json:"changes"`
 	// Truncated is true if the search for changes reached its limit.
 	Truncated bool `json:"truncated,omitempty"`
 }
@@ -87,22 +87,22 @@ type Difference struct {
 // Compare returns the decisions that differ between the mesh with sidecars and
 // the fully migrated mesh. It omits the waypoint's own newly allowed access to
 // the pods.
-func (p *Plan) Compare() ([]Difference, error) {
-	after, err := p.meshAt(migrationState{
-		filesApplied: len(p.Files), servicesBound: true, podsRestarted: true, replacedDeleted: true,
+func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
+	after, err := p.meshInState(migrationState{
+		appliedFileCount: len(p.Files), servicesUseWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,
 	})
 	if err != nil {
 		return nil, err
 	}
-	paths, err := manifest.ParseNormalization(p.originalMesh.PathNormalization())
+	paths, err := manifest.ParsePathNormalization(p.originalMesh.PathNormalization())
 	if err != nil {
 		return nil, err
 	}
-	clients := proxypath.ClientsWithOtherPaths(after) // These clients bypass the waypoint.
-	var differences []Difference
+	clients := proxypath.ClientsWithDistinctPaths(after) // These clients bypass the waypoint.
+	var differences []DecisionDifference
 	for _, target := range p.targets() {
 		for _, tcp := range []bool{false, true} {
-			options := policydiff.Options{Clients: clients}
+			options := policydiff.Options{ExtraClients: clients}
 			for _, port := range p.originalMesh.Ports(target) {
 				if port.HTTP != tcp {
 					options.Ports = append(options.Ports, port.Number)
@@ -112,25 +112,25 @@ func (p *Plan) Compare() ([]Difference, error) {
 				continue
 			}
 			if len(options.Ports) == 1 {
-				options.Defaults.Port = options.Ports[0]
+				options.DefaultRequest.Port = options.Ports[0]
 			}
 			name := manifest.ObjectName(target)
 			pathOptions := proxypath.Options{
-				TargetOptions: manifest.TargetOptions{For: name, TCP: tcp}, SkipNameCheck: true,
+				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: tcp}, SkipNameCheck: true,
 			}
-			report, err := policydiff.Compare(policydiff.Side{
+			report, err := policydiff.Compare(policydiff.ComparisonSide{
 				Set: p.originalMesh, PathOptions: paths, Options: pathOptions,
 			},
-				policydiff.Side{Set: after, PathOptions: paths, Options: pathOptions}, options)
+				policydiff.ComparisonSide{Set: after, PathOptions: paths, Options: pathOptions}, options)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
-			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.Change) bool {
+			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.DecisionChange) bool {
 				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed &&
-					strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.WaypointIdentity
+					strings.TrimPrefix(c.ExampleRequest.ClientIdentity, "spiffe://") == p.WaypointIdentity
 			})
 			if len(report.Changes) > 0 || report.Coverage.Truncated {
-				differences = append(differences, Difference{name, tcp, report.Changes, report.Coverage.Truncated})
+				differences = append(differences, DecisionDifference{name, tcp, report.Changes, report.Coverage.Truncated})
 			}
 		}
 	}

@@ -16,10 +16,10 @@ import (
 const maxTargetRefs = 16
 
 // convert adds to the plan the resources that replace s.
-func (p *planner) convert(s sourceResource) {
-	var covered []*service
+func (p *planner) convertResource(s sidecarPolicyResource) {
+	var covered []*migratedService
 	for _, svc := range p.services {
-		if svc.usesWaypoint && svc.coverage(s.selector) == allPods {
+		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == allPods {
 			covered = append(covered, svc)
 		}
 	}
@@ -32,21 +32,21 @@ func (p *planner) convert(s sourceResource) {
 	p.recordUnenforced(s, covered)
 	// Other namespaces still need a mesh-wide resource.
 	if s.Namespace == p.Namespace && p.Namespace != p.originalMesh.RootNamespace() {
-		p.Replaced = append(p.Replaced, s.Object)
+		p.ReplacedResources = append(p.ReplacedResources, s.Object)
 	}
 }
 
 // recordUnenforced records a limitation for each case in which s is not
 // enforced in the same way after the migration. The parameter covered lists the
 // Services whose waypoint will enforce s.
-func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
-	selectsAny := slices.ContainsFunc(p.services, func(svc *service) bool { return svc.coverage(s.selector) != noPods })
+func (p *planner) recordUnenforced(s sidecarPolicyResource, covered []*migratedService) {
+	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool { return svc.selectorCoverage(s.selector) != noPods })
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
 			continue
 		}
 		selectsAny = true
-		hasService := slices.ContainsFunc(p.services, func(svc *service) bool {
+		hasService := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
 			return slices.Contains(svc.workloads, w)
 		})
 		if !hasService && !w.Gateway && s.needsHTTP() {
@@ -82,7 +82,7 @@ func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 }
 
 // newName returns an unused name for a resource that is derived from s.
-func (p *planner) newName(s sourceResource, suffix string) string {
+func (p *planner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
 	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
 	name := base
 	for i := 2; p.usedNames[name]; i++ {
@@ -92,27 +92,27 @@ func (p *planner) newName(s sourceResource, suffix string) string {
 	return name
 }
 
-func targetRefs(services []*service) (refs []*typev1beta1.PolicyTargetReference) {
+func targetRefs(services []*migratedService) (refs []*typev1beta1.PolicyTargetReference) {
 	for _, s := range services {
 		refs = append(refs, &typev1beta1.PolicyTargetReference{Kind: "Service", Name: s.Name})
 	}
 	return refs
 }
 
-func (p *planner) addWaypointAuthentications(s sourceResource, covered []*service) {
+func (p *planner) addWaypointAuthentications(s sidecarPolicyResource, covered []*migratedService) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.authentication)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
-		p.files[WaypointFile].add(s, p.Namespace, p.newName(s, "waypoint"), spec)
+		p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
 	}
 }
 
 // addWaypointPolicies adds the waypoint policies that replace s. Services whose
 // port mappings yield the same rules share one policy.
-func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
+func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migratedService) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
-		services []*service
+		services []*migratedService
 	}
 	var groups []*group
 	byRules := map[string]*group{}
@@ -121,7 +121,7 @@ func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 		spec.Selector = nil
 		if usesPorts(spec) {
 			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
-				return !p.portMapOf(svc).translate(r)
+				return !p.portMappingOf(svc).translateRulePorts(r)
 			})
 		}
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
@@ -138,14 +138,14 @@ func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 	for _, g := range groups {
 		for services := range slices.Chunk(g.services, maxTargetRefs) {
 			g.spec.TargetRefs = targetRefs(services)
-			p.files[WaypointFile].add(s, p.Namespace, p.newName(s, "waypoint"), g.spec)
+			p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
 		}
 	}
 }
 
 // addZtunnelPolicy adds the L4 policy that protects the pods themselves. It
 // never allows a direct connection on which s could have denied a request.
-func (p *planner) addZtunnelPolicy(s sourceResource) {
+func (p *planner) addZtunnelPolicy(s sidecarPolicyResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.
 	}
@@ -162,7 +162,7 @@ func (p *planner) addZtunnelPolicy(s sourceResource) {
 		spec.Rules = append([]*securityv1beta1.Rule{fromWaypoint}, slices.DeleteFunc(old.Rules, ruleNeedsHTTP)...)
 	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
 		if s.needsHTTP() {
-			file = StrictFile
+			file = DenyDirectAccessFile
 		} else if s.Namespace != p.Namespace {
 			// ztunnel enforces the mesh-wide policy itself.
 			return
@@ -176,6 +176,6 @@ func (p *planner) addZtunnelPolicy(s sourceResource) {
 	default: // AUDIT does not affect decisions.
 	}
 	if len(spec.Rules) > 0 {
-		p.files[file].add(s, p.Namespace, p.newName(s, "ztunnel"), spec)
+		p.files[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
 	}
 }

@@ -81,7 +81,7 @@ func randomSelector(r *rand.Rand) string {
 
 func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	target = pick(r, "Service/shop/cart", "Service/shop/stock", "Workload/shop/cart-v1", "Workload/shop/stock-v1")
-	q.Source = "cluster.local/ns/" + pick(r, "web/sa/front", "web/sa/other", "mon/sa/prometheus")
+	q.ClientIdentity = "cluster.local/ns/" + pick(r, "web/sa/front", "web/sa/other", "mon/sa/prometheus")
 	q.Port = []uint16{80, 8080, 5432}[r.IntN(3)]
 	if strings.HasPrefix(target, "Workload") {
 		q.Port = []uint16{7070, 8080, 9090, 5432}[r.IntN(4)]
@@ -102,7 +102,7 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.Decision {
 	t.Helper()
 	result, err := j.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{For: target}, SkipNameCheck: true,
+		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipNameCheck: true,
 	}, &q)
 	if err != nil {
 		t.Fatal(err)
@@ -121,13 +121,13 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 //   - No step of the migration allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{
-		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends,
+		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.DependsOnPath: policydiff.Depends,
 	}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 44))
 		text := randomMesh(r)
-		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -135,20 +135,20 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		differences, err := plan.Compare()
+		differences, err := plan.CompareDecisions()
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		var states []migrationState
 		for files := range len(plan.Files) + 1 {
-			states = append(states, migrationState{filesApplied: files})
+			states = append(states, migrationState{appliedFileCount: files})
 		}
 		all := len(plan.Files)
 		states = append(states, migrationState{all, true, false, false}, migrationState{all, true, true, false},
 			migrationState{all, true, true, true})
 		var judges []*proxypath.Evaluator
 		for _, s := range states {
-			set, err := plan.meshAt(s)
+			set, err := plan.meshInState(s)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -178,9 +178,9 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 				slices.Contains(plan.Services, name) && !meshWideDeny {
 				fail("the waypoint decides differently")
 			}
-			if !slices.ContainsFunc(differences, func(d Difference) bool {
+			if !slices.ContainsFunc(differences, func(d DecisionDifference) bool {
 				return d.Target == target && d.TCP == q.TCP &&
-					slices.ContainsFunc(d.Changes, func(c policydiff.Change) bool {
+					slices.ContainsFunc(d.Changes, func(c policydiff.DecisionChange) bool {
 						return c.Before.Result == words[before] && c.After.Result == words[after]
 					})
 			}) {

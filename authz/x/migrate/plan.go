@@ -41,7 +41,7 @@ type Plan struct {
 	// Files are the manifests to apply, in order. Empty files are omitted.
 	Files []File
 	// Replaced lists the resources that are deleted at the end.
-	Replaced []istio.Object
+	ReplacedResources []istio.Object
 	// Limitations describes the parts of the policies that could not be
 	// converted exactly.
 	Limitations []string
@@ -68,12 +68,12 @@ const (
 	ZtunnelFile
 	// StrictFile contains the L4 policies that deny direct connections because
 	// ztunnel cannot evaluate the HTTP conditions of a DENY or CUSTOM policy.
-	StrictFile
+	DenyDirectAccessFile
 )
 
 // A service is a Service in the migrated namespace, together with the workloads
 // that it selects.
-type service struct {
+type migratedService struct {
 	*istio.Service
 	workloads []*istio.Workload
 	// workloadAssumed is true if the input has no workload for the Service, so
@@ -85,18 +85,18 @@ type service struct {
 
 // A sourceResource is an AuthorizationPolicy or RequestAuthentication that the
 // namespace's sidecars enforce and that must be converted.
-type sourceResource struct {
+type sidecarPolicyResource struct {
 	istio.Object
 	selector       *typev1beta1.WorkloadSelector
 	policy         *istio.Policy                          // nil for a RequestAuthentication
 	authentication *securityv1beta1.RequestAuthentication // nil for a policy
 }
 
-func (s sourceResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
+func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
 
 // needsHTTP reports whether enforcing s requires inspecting HTTP, which ztunnel
 // cannot do.
-func (s sourceResource) needsHTTP() bool {
+func (s sidecarPolicyResource) needsHTTP() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
@@ -104,7 +104,7 @@ func (s sourceResource) needsHTTP() bool {
 // A planner holds the state of one call to [New].
 type planner struct {
 	*Plan
-	services  []*service
+	services  []*migratedService
 	usedNames map[string]bool // existing and generated resource names
 	files     [3]yamlStream
 }
@@ -124,9 +124,9 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 		return nil, fmt.Errorf(
 			"the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
 	}
-	p.bindServices(sources)
+	p.assignServicesToWaypoint(sources)
 	for _, s := range sources {
-		p.convert(s)
+		p.convertResource(s)
 	}
 	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
 		if p.files[kind].err != nil {
@@ -189,8 +189,8 @@ func (p *planner) addGateway() error {
 
 // resourcesToConvert returns the resources without targetRefs in the migrated
 // namespace and in the root namespace, except those that select only gateways.
-func (p *planner) resourcesToConvert() (sources []sourceResource) {
-	add := func(s sourceResource, spec manifest.AttachmentSpec) {
+func (p *planner) resourcesToConvert() (sources []sidecarPolicyResource) {
+	add := func(s sidecarPolicyResource, spec manifest.AttachmentSpec) {
 		if s.Namespace == p.Namespace {
 			p.usedNames[s.Name] = true
 		} else if s.Namespace != p.originalMesh.RootNamespace() {
@@ -209,13 +209,13 @@ func (p *planner) resourcesToConvert() (sources []sourceResource) {
 	}
 	for i := range p.originalMesh.Policies {
 		policy := &p.originalMesh.Policies[i].Policy
-		add(sourceResource{
+		add(sidecarPolicyResource{
 			Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name},
 			policy: policy,
 		}, policy.Spec)
 	}
 	for _, a := range p.originalMesh.Authentications {
-		add(sourceResource{
+		add(sidecarPolicyResource{
 			Object:         istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name},
 			authentication: a.Spec,
 		}, a.Spec)
@@ -233,7 +233,7 @@ const (
 	allPods
 )
 
-func (s *service) coverage(selector *typev1beta1.WorkloadSelector) podCoverage {
+func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelector) podCoverage {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.IsSelectedBy(selector) {
@@ -260,9 +260,9 @@ func (s *service) coverage(selector *typev1beta1.WorkloadSelector) podCoverage {
 // applies to a whole Service. A Service whose pods have different policies
 // therefore does not get a waypoint, because merging the policies could allow
 // more than before.
-func (p *planner) bindServices(sources []sourceResource) {
+func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 	for i := range p.originalMesh.Mesh.Services {
-		s := &service{Service: &p.originalMesh.Mesh.Services[i]}
+		s := &migratedService{Service: &p.originalMesh.Mesh.Services[i]}
 		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
@@ -273,11 +273,11 @@ func (p *planner) bindServices(sources []sourceResource) {
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
 				s.Kind, s.Namespace, s.Name)
 		}
-		reason := p.waypointBlocker(s, sources)
+		reason := p.waypointIneligibleReason(s, sources)
 		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
-		} else if slices.ContainsFunc(sources, func(x sourceResource) bool {
-			return x.needsHTTP() && s.coverage(x.selector) != noPods
+		} else if slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
+			return x.needsHTTP() && s.selectorCoverage(x.selector) != noPods
 		}) {
 			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
 				s.Kind, s.Namespace, s.Name, reason)
@@ -288,7 +288,7 @@ func (p *planner) bindServices(sources []sourceResource) {
 
 // waypointBlocker returns the reason why s cannot use the waypoint, or "" if it
 // can.
-func (p *planner) waypointBlocker(s *service, sources []sourceResource) string {
+func (p *planner) waypointIneligibleReason(s *migratedService, sources []sidecarPolicyResource) string {
 	switch {
 	case s.Kind != "Service":
 		return "only Kubernetes Services are converted"
@@ -296,12 +296,12 @@ func (p *planner) waypointBlocker(s *service, sources []sourceResource) string {
 		return "it is headless, so clients connect to its pods directly"
 	}
 	for _, x := range sources {
-		switch covered := s.coverage(x.selector); {
+		switch covered := s.selectorCoverage(x.selector); {
 		case covered == somePods && s.workloadAssumed:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == somePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMapOf(s) == nil:
+		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMappingOf(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}

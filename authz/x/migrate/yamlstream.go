@@ -20,7 +20,7 @@ type yamlStream struct {
 
 // add appends a resource with the given namespace, name and spec, of the same
 // kind as s.
-func (d *yamlStream) add(s sourceResource, namespace, name string, spec proto.Message) {
+func (d *yamlStream) add(s sidecarPolicyResource, namespace, name string, spec proto.Message) {
 	metadata := map[string]any{"namespace": namespace, "name": name}
 	if s.policy != nil && s.policy.Annotations[istio.DryRun] != "" {
 		metadata["annotations"] = map[string]string{istio.DryRun: s.policy.Annotations[istio.DryRun]}

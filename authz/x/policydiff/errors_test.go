@@ -41,7 +41,7 @@ spec:
 	was, is := newSide(t, mesh), newSide(t, mesh)
 	is.PathOptions = pathnorm.MergeSlashes // makes the sides differ
 	was.Options.Port, is.Options.Port = 9090, 9090
-	_, err := policydiff.Compare(was, is, policydiff.Options{Defaults: query.Query{Port: 80}})
+	_, err := policydiff.Compare(was, is, policydiff.Options{DefaultRequest: query.Query{Port: 80}})
 	if err == nil || !strings.Contains(err.Error(), `invalid port "http"`) {
 		t.Errorf("error = %v, want the invalid port", err)
 	}

@@ -16,29 +16,29 @@ import (
 // A sideEvaluator evaluates requests against one side of a comparison.
 type sideEvaluator struct {
 	proxypath.Evaluator
-	options  proxypath.Options
-	plan     *proxypath.Plan
-	policies []istio.Policy // enforced by some proxy on the path
-	issuers  []string       // JWT issuers that those proxies accept
-	err      error          // evaluation error; aborts the comparison
+	options    proxypath.Options
+	pathPlan   *proxypath.Plan
+	policies   []istio.Policy // enforced by some proxy on the path
+	jwtIssuers []string       // JWT issuers that those proxies accept
+	err        error          // evaluation error; aborts the comparison
 }
 
-func newSideEvaluator(s Side) (*sideEvaluator, error) {
+func newSideEvaluator(s ComparisonSide) (*sideEvaluator, error) {
 	j := &sideEvaluator{Evaluator: proxypath.Evaluator{Set: s.Set, PathOptions: s.PathOptions}, options: s.Options}
 	var err error
-	if j.plan, err = j.Plan(s.Options); err != nil {
+	if j.pathPlan, err = j.Plan(s.Options); err != nil {
 		return nil, err
 	}
 	var indexes []int
-	for _, p := range j.proxies() {
+	for _, p := range j.proxiesOnPaths() {
 		for _, i := range s.Set.PolicyIndexesFor(&p.Target.Target) {
 			if policy := &s.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 				indexes = append(indexes, i)
 			}
 		}
 		for _, r := range jwtsim.RulesFor(s.Set, &p.Target) {
-			if !slices.Contains(j.issuers, r.Issuer) {
-				j.issuers = append(j.issuers, r.Issuer)
+			if !slices.Contains(j.jwtIssuers, r.Issuer) {
+				j.jwtIssuers = append(j.jwtIssuers, r.Issuer)
 			}
 		}
 	}
@@ -49,11 +49,11 @@ func newSideEvaluator(s Side) (*sideEvaluator, error) {
 	return j, nil
 }
 
-func (j *sideEvaluator) proxies() []*proxypath.Proxy {
+func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.plan.Paths {
-		for k := range j.plan.Paths[i].Proxies {
-			out = append(out, &j.plan.Paths[i].Proxies[k])
+	for i := range j.pathPlan.Paths {
+		for k := range j.pathPlan.Paths[i].Proxies {
+			out = append(out, &j.pathPlan.Paths[i].Proxies[k])
 		}
 	}
 	return out
@@ -64,7 +64,7 @@ func (j *sideEvaluator) proxies() []*proxypath.Proxy {
 // between the sides: the same proxies enforce the same policies, and none of
 // those policies has changed. The function changed reports whether the policy
 // with the given namespace/name differs between the sides.
-func ComparisonKey(before, after Side, changed func(policy string) bool) (key string, same bool, err error) {
+func ComparisonKey(before, after ComparisonSide, changed func(policy string) bool) (key string, same bool, err error) {
 	was, err := newSideEvaluator(before)
 	if err != nil {
 		return "", false, err
@@ -73,7 +73,7 @@ func ComparisonKey(before, after Side, changed func(policy string) bool) (key st
 	if err != nil {
 		return "", false, err
 	}
-	a, b := was.key(), is.key()
+	a, b := was.decisionEquivalenceKey(), is.decisionEquivalenceKey()
 	same = a == b &&
 		!slices.ContainsFunc(is.policies, func(p istio.Policy) bool { return changed(p.Namespace + "/" + p.Name) })
 	return a + "\n" + b, same, nil
@@ -81,13 +81,13 @@ func ComparisonKey(before, after Side, changed func(policy string) bool) (key st
 
 // key returns a string that is equal for targets and sides that make the same
 // decisions, provided that their policies are unchanged.
-func (j *sideEvaluator) key() string { return j.planKey(j.plan) + j.routesKey() }
+func (j *sideEvaluator) decisionEquivalenceKey() string { return j.planKey(j.pathPlan) + j.routesKey() }
 
 // routesKey returns a string that is equal for sides whose routes rewrite
 // requests in the same way.
 func (j *sideEvaluator) routesKey() string {
 	var all []string
-	for _, r := range j.Set.Routes(j.plan.Destination) {
+	for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
 		all = append(all, r.Digest())
 	}
 	slices.Sort(all)
@@ -96,14 +96,14 @@ func (j *sideEvaluator) routesKey() string {
 
 func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.issuers)
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.jwtIssuers)
 	for _, w := range plan.Paths {
 		fmt.Fprintf(&b, "\n%v", w.Condition != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
 			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP,
-				p.Target.TrustDomains, len(p.Routes), p.NoIdentity)
-			fmt.Fprint(&b, p.Rejection != "")
+				p.Target.TrustDomains, len(p.RewriteRoutes), p.NoClientIdentity)
+			fmt.Fprint(&b, p.RejectionReason != "")
 			var names []string
 			for _, i := range j.Set.PolicyIndexesFor(&p.Target.Target) {
 				if policy := &j.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
@@ -113,7 +113,7 @@ func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 			slices.Sort(names) // the input order is irrelevant
 			fmt.Fprint(&b, names)
 			for _, r := range jwtsim.RulesFor(j.Set, &p.Target) {
-				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.Required, r.Audiences)
+				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.TokenRequired, r.Audiences)
 			}
 		}
 	}
@@ -127,10 +127,10 @@ func (j *sideEvaluator) clientPathKey(client string) string {
 	o := j.options
 	o.Client = client
 	plan, err := j.Plan(o)
-	if err != nil || plan == j.plan || j.planKey(plan) == j.planKey(j.plan) {
+	if err != nil || plan == j.pathPlan || j.planKey(plan) == j.planKey(j.pathPlan) {
 		return ""
 	}
-	if len(j.Set.Routes(plan.Destination)) > 0 {
+	if len(j.Set.RewriteRoutesTo(plan.Destination)) > 0 {
 		return client // each gateway has different routes
 	}
 	return j.planKey(plan)
@@ -139,10 +139,10 @@ func (j *sideEvaluator) clientPathKey(client string) string {
 // witnessTarget returns the target for which witness requests are generated.
 // Witnesses describe requests as the client sends them, regardless of which
 // proxies enforce the policies.
-func (j *sideEvaluator) witnessTarget() istio.Target {
+func (j *sideEvaluator) requestGenerationTarget() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
-		TCP: j.plan.TCP,
+		TCP: j.pathPlan.TCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Set.TrustDomains()
@@ -176,10 +176,10 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 	decision, decider := result.Decision()
 	out := Decision{
 		Result: map[proxypath.Decision]string{
-			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated, proxypath.Depends: Depends,
+			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated, proxypath.DependsOnPath: Depends,
 		}[decision],
 	}
-	if decision == proxypath.Depends {
+	if decision == proxypath.DependsOnPath {
 		out.DecidedBy = result.DescribeOutcomes()
 		return out
 	}
@@ -192,7 +192,7 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 		return out
 	}
 	switch v := decider.Verdict; {
-	case decision == proxypath.Delegate:
+	case decision == proxypath.DelegateToProvider:
 		out.DecidedBy, out.Source = fmt.Sprintf("%s, delegated to provider %s",
 			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
 	case v.Policy != "":

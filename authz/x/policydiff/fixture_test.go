@@ -32,7 +32,7 @@ func compareAndFormat(t *testing.T, before, after string) string {
 	}
 	var b strings.Builder
 	for _, c := range report.Changes {
-		fmt.Fprintf(&b, "%v\n    %s\n", c, c.Witness.ShellArgs())
+		fmt.Fprintf(&b, "%v\n    %s\n", c, c.ExampleRequest.ShellArgs())
 	}
 	for _, e := range report.Edits {
 		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.Kind, e.HasEffect)
@@ -42,14 +42,14 @@ func compareAndFormat(t *testing.T, before, after string) string {
 	return b.String()
 }
 
-func newSide(t *testing.T, text string) policydiff.Side {
+func newSide(t *testing.T, text string) policydiff.ComparisonSide {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "policies.yaml", Data: []byte(text)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policydiff.Side{
-		Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}},
+	return policydiff.ComparisonSide{
+		Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
 		PathOptions: pathnorm.Base,
 	}
 }

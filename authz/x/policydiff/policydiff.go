@@ -35,7 +35,7 @@ import (
 
 // A Side is one of the two policy sets to compare, together with the target to
 // compare them for. Both sides must have the same target.
-type Side struct {
+type ComparisonSide struct {
 	Set         *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
 	Options     proxypath.Options
@@ -45,21 +45,21 @@ type Side struct {
 type Options struct {
 	// Defaults provides the request attributes that no policy constrains. See
 	// witness.Options.
-	Defaults query.Query
+	DefaultRequest query.Query
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// possible.
 	Ports []uint16
 	// Clients lists additional client identities to try because their requests
 	// may pass through different proxies. See proxypath.ClientsWithOtherPaths.
-	Clients []string
+	ExtraClients []string
 	// Limit is the maximum number of requests to generate. Zero means
 	// witness.DefaultLimit.
-	Limit int
+	MaxRequests int
 }
 
 // A Report lists the decision changes for one target.
 type Report struct {
-	Changes []Change `json:"changes"`
+	Changes []DecisionChange `json:"changes"`
 	// Edits lists the policies that were added, removed or changed and that
 	// apply to the target on either side.
 	Edits    []PolicyEdit     `json:"edits"`
@@ -68,17 +68,17 @@ type Report struct {
 
 // A Change is a group of requests that all have the same decision and deciding
 // policy before, and the same different decision and deciding policy after.
-type Change struct {
+type DecisionChange struct {
 	Before Decision `json:"before"`
 	After  Decision `json:"after"`
 	// Witness is the simplest request in the group.
-	Witness query.Query `json:"-"`
+	ExampleRequest query.Query `json:"-"`
 	// Flags are the "waypoint authz check" arguments that reproduce Witness.
-	Flags []string `json:"flags"`
+	ReproductionFlags []string `json:"flags"`
 	// RequestCount is the number of generated requests in the group.
 	RequestCount int `json:"requests"`
 
-	samples []query.Query // used to find the edits responsible
+	sampleRequests []query.Query // used to find the edits responsible
 }
 
 // A Decision is the outcome of a request on one side of the comparison.
@@ -114,15 +114,15 @@ type PolicyEdit struct {
 	HasEffect bool `json:"effect"`
 }
 
-func (c Change) String() string {
+func (c DecisionChange) String() string {
 	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Result, c.After.Result, c.Before.DecidedBy,
-		c.After.DecidedBy, &c.Witness)
+		c.After.DecidedBy, &c.ExampleRequest)
 }
 
 // Compare evaluates generated requests against both sides and reports the
 // decisions that differ. It returns an error if the policies of either side are
 // invalid.
-func Compare(before, after Side, o Options) (*Report, error) {
+func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 	was, err := newSideEvaluator(before)
 	if err != nil {
 		return nil, fmt.Errorf("before: %w", err)
@@ -132,7 +132,7 @@ func Compare(before, after Side, o Options) (*Report, error) {
 		return nil, fmt.Errorf("after: %w", err)
 	}
 	for side, j := range map[string]*sideEvaluator{"before": was, "after": is} {
-		for _, p := range j.proxies() {
+		for _, p := range j.proxiesOnPaths() {
 			if _, err := j.RulesFor(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
@@ -140,13 +140,13 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	}
 	edits, changed := diffPolicies(was.policies, is.policies)
 	report := &Report{Edits: edits}
-	if len(edits) == 0 && was.key() == is.key() {
+	if len(edits) == 0 && was.decisionEquivalenceKey() == is.decisionEquivalenceKey() {
 		return report, nil
 	}
-	issuers := slices.Concat(was.issuers, is.issuers)
+	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Target: is.witnessTarget(), PathOptions: after.PathOptions, Defaults: o.Defaults, Issuers: issuers,
-		Ports: o.Ports, Limit: o.Limit,
+		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, Defaults: o.DefaultRequest, Issuers: issuers,
+		Ports: o.Ports, Limit: o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err
@@ -158,13 +158,13 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	// hundred gateways would take too long.
 	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
-	for _, client := range o.Clients {
+	for _, client := range o.ExtraClients {
 		pathKeys := [2]string{was.clientPathKey(client), is.clientPathKey(client)}
 		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
 		for _, q := range perClient {
-			q.Source = client
+			q.ClientIdentity = client
 			found.Queries = append(found.Queries, q)
 		}
 	}
@@ -188,29 +188,29 @@ func Compare(before, after Side, o Options) (*Report, error) {
 		if !known {
 			j = len(report.Changes)
 			at[pair] = j
-			report.Changes = append(report.Changes, Change{Before: pair[0], After: pair[1], Witness: *q})
+			report.Changes = append(report.Changes, DecisionChange{Before: pair[0], After: pair[1], ExampleRequest: *q})
 		}
 		c := &report.Changes[j]
-		if c.RequestCount++; len(c.samples) < maxSamplesPerChange {
-			c.samples = append(c.samples, *q)
+		if c.RequestCount++; len(c.sampleRequests) < maxSamplesPerChange {
+			c.sampleRequests = append(c.sampleRequests, *q)
 		}
 		// The search yields simple requests first, so a later request replaces
 		// the witness only if it specifies fewer attributes.
-		if queryComplexity(q) < queryComplexity(&c.Witness) {
-			c.Witness = *q
+		if queryComplexity(q) < queryComplexity(&c.ExampleRequest) {
+			c.ExampleRequest = *q
 		}
 	}
 	for i := range report.Changes {
-		report.Changes[i].Flags = report.Changes[i].Witness.Args()
+		report.Changes[i].ReproductionFlags = report.Changes[i].ExampleRequest.CheckCommandArgs()
 	}
 	// Changes that allow requests are listed first, because a reviewer must not
 	// miss them.
-	slices.SortStableFunc(report.Changes, func(a, b Change) int {
+	slices.SortStableFunc(report.Changes, func(a, b DecisionChange) int {
 		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()),
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.Edits {
-		if err := report.markEffect(&report.Edits[i], was, is); err != nil {
+		if err := report.markEffectiveEdit(&report.Edits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -224,9 +224,9 @@ func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Quer
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Set.Routes(j.plan.Destination) {
+			for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
 				if !all[i].TCP {
-					out = append(out, r.InverseRequests(all[i])...)
+					out = append(out, r.GuessPreRewriteRequests(all[i])...)
 				}
 			}
 		}
@@ -238,8 +238,8 @@ func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Quer
 // identity counts as more complex than one with an identity, because it is less
 // plausible.
 func queryComplexity(q *query.Query) int {
-	n := len(q.Args())
-	if q.Source == "" {
+	n := len(q.CheckCommandArgs())
+	if q.ClientIdentity == "" {
 		n += 3
 	}
 	return n
@@ -257,12 +257,12 @@ const maxRequestsPerClient = 5000
 // markEffect sets e.HasEffect if, on either side, replacing the edited policy
 // with the other side's version alters the decision for a sample request of
 // some change.
-func (r *Report) markEffect(e *PolicyEdit, was, is *sideEvaluator) error {
+func (r *Report) markEffectiveEdit(e *PolicyEdit, was, is *sideEvaluator) error {
 	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withPolicyFrom(e, side[1].Set)
 		for _, c := range r.Changes {
-			for i := range c.samples {
-				a, b := swapped.decide(&c.samples[i]).Result, side[0].decide(&c.samples[i]).Result
+			for i := range c.sampleRequests {
+				a, b := swapped.decide(&c.sampleRequests[i]).Result, side[0].decide(&c.sampleRequests[i]).Result
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}
@@ -316,6 +316,6 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 
 // PermissivenessDelta returns a positive number if c makes the policies more
 // permissive, and a negative number if it makes them more restrictive.
-func (c *Change) PermissivenessDelta() int {
+func (c *DecisionChange) PermissivenessDelta() int {
 	return c.After.permissiveness() - c.Before.permissiveness()
 }

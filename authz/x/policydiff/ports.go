@@ -17,9 +17,9 @@ func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*sideEva
 	servicePorts := map[string][]string{}
 	for _, port := range ports {
 		for _, j := range sides {
-			for _, p := range j.proxies() {
+			for _, p := range j.proxiesOnPaths() {
 				if w := p.Target.Workload; w != nil {
-					at, as := strconv.Itoa(int(j.Set.PodPort(j.plan.Destination, port, w))), strconv.Itoa(int(port))
+					at, as := strconv.Itoa(int(j.Set.PodPort(j.pathPlan.Destination, port, w))), strconv.Itoa(int(port))
 					if !slices.Contains(servicePorts[at], as) {
 						servicePorts[at] = append(servicePorts[at], as)
 					}

@@ -15,8 +15,8 @@ import (
 type Coverage struct {
 	// Alternatives is the number of alternatives in the policies that target a
 	// Service or Gateway, or that select the pods of some case.
-	Alternatives int `json:"alternatives"`
-	Hit          int `json:"hit"`
+	AlternativeCount int `json:"alternatives"`
+	HitCount         int `json:"hit"`
 	// Missed lists the alternatives that no case hits.
 	Missed []MissedAlternative `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
@@ -26,10 +26,10 @@ type Coverage struct {
 
 // A MissedAlternative is an alternative of a rule that no case hits.
 type MissedAlternative struct {
-	Policy      string `json:"policy"` // namespace/name
-	Part        string `json:"part"`   // such as rules[0] from[1] to[0]
-	Field       string `json:"field"`  // field path, for finding the line
-	PolicyIndex int    `json:"-"`      // index in the input's policies
+	Policy           string `json:"policy"` // namespace/name
+	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
+	FieldPath        string `json:"field"`  // field path, for finding the line
+	PolicyIndex      int    `json:"-"`      // index in the input's policies
 	// Reason explains why no case can hit the alternative if no case has a
 	// target that its policy applies to. Otherwise it is empty.
 	Reason string `json:"why,omitempty"`
@@ -38,16 +38,16 @@ type MissedAlternative struct {
 // Percent returns the percentage of alternatives that are hit, or 100 if there
 // are no alternatives.
 func (c Coverage) Percent() float64 {
-	if c.Alternatives == 0 {
+	if c.AlternativeCount == 0 {
 		return 100
 	}
-	return 100 * float64(c.Hit) / float64(c.Alternatives)
+	return 100 * float64(c.HitCount) / float64(c.AlternativeCount)
 }
 
 // A coverageTracker records which alternatives the cases hit.
 type coverageTracker struct {
-	alternatives []dnf.Alternative
-	hit          []bool
+	alternatives   []dnf.RuleAlternative
+	alternativeHit []bool
 	// policyApplied records, for each policy, whether some case has a target
 	// that the policy applies to or hits the policy at a later proxy.
 	policyApplied        []bool
@@ -56,13 +56,13 @@ type coverageTracker struct {
 }
 
 func newCoverageTracker(policies []istio.Policy) coverageTracker {
-	all := dnf.Expand(policies)
+	all := dnf.ExpandRules(policies)
 	of := make([][]int, len(policies))
 	for i := range all {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		alternatives: all, hit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies,
+		alternatives: all, alternativeHit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies,
 		alternativesByPolicy: of,
 	}
 }
@@ -71,7 +71,7 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 // its coverage flags.
 type coverageProbe struct {
 	matcher       dnf.Matcher
-	order         int // see actionOrder
+	actionOrder   int // see actionOrder
 	hit           *bool
 	policyApplied *bool
 }
@@ -83,11 +83,11 @@ func actionOrder(action string) int {
 
 // record marks the alternative as hit if the request r, whose result was v,
 // matches it and reaches its action.
-func (a *coverageProbe) record(r *authz.Request, v *authz.Verdict) {
+func (a *coverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
 	if *a.hit || !a.matcher.Match(r) {
 		return
 	}
-	if v.Allowed || actionOrder(decidingAction(v)) >= a.order {
+	if v.Allowed || actionOrder(decidingAction(v)) >= a.actionOrder {
 		*a.hit, *a.policyApplied = true, true
 	}
 }
@@ -121,11 +121,11 @@ func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coveragePr
 		}
 		for _, j := range c.alternativesByPolicy[i] {
 			a := &c.alternatives[j]
-			m, err := a.Matcher(t)
+			m, err := a.CompileMatcher(t)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
-			out = append(out, coverageProbe{m, actionOrder(a.Action().String()), &c.hit[j], &c.policyApplied[i]})
+			out = append(out, coverageProbe{m, actionOrder(a.Action().String()), &c.alternativeHit[j], &c.policyApplied[i]})
 		}
 	}
 	return out, nil
@@ -143,14 +143,14 @@ func (c *coverageTracker) result() Coverage {
 		if !hasTargetRefs(a.Policy()) && !c.policyApplied[a.PolicyIndex] {
 			continue
 		}
-		out.Alternatives++
-		if c.hit[i] {
-			out.Hit++
+		out.AlternativeCount++
+		if c.alternativeHit[i] {
+			out.HitCount++
 			continue
 		}
 		m := MissedAlternative{
-			Policy: a.Policy().Namespace + "/" + a.Policy().Name, Part: a.LocationInPolicy(),
-			PolicyIndex: a.PolicyIndex, Field: alternativeField(a),
+			Policy: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
+			PolicyIndex: a.PolicyIndex, FieldPath: alternativeFieldPath(a),
 		}
 		if !c.policyApplied[a.PolicyIndex] {
 			m.Reason = "no case has a target that this policy applies to"
@@ -166,7 +166,7 @@ func hasTargetRefs(p *istio.Policy) bool {
 
 // alternativeField returns the path of the most specific field that
 // distinguishes a from the other alternatives of its policy.
-func alternativeField(a *dnf.Alternative) string {
+func alternativeFieldPath(a *dnf.RuleAlternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {
 	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:

@@ -32,7 +32,7 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	if err != nil {
 		return "error:\n" + err.Error() + "\n", ""
 	}
-	set, err := manifest.Read([]manifest.Source{{Name: "policies.yaml", Data: []byte(policies)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(policies)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	}
 	var a, b strings.Builder
 	if err := result.WriteText(&a, func(policy int, field string) string {
-		return set.Policies[policy].PlaceOf(field).String()
+		return set.Policies[policy].FieldLocation(field).String()
 	}); err != nil {
 		t.Fatal(err)
 	}

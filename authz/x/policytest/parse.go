@@ -52,7 +52,7 @@ import (
 //
 // If Parse returns an error, it has type [Errors].
 func Parse(file string, data []byte) ([]Case, error) {
-	p := &parser{file: file}
+	p := &testTableParser{file: file}
 	data, err := manifest.DecodeText(data)
 	if err != nil {
 		return nil, Errors{{File: file, Line: 1, Problem: err.Error()}}
@@ -62,17 +62,17 @@ func Parse(file string, data []byte) ([]Case, error) {
 	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
 		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
-		if line, cause := manifest.FindPasteArtifact(data); line > 0 {
+		if line, cause := manifest.FindCopyPasteCharacter(data); line > 0 {
 			return nil, Errors{{File: file, Line: line, Problem: "invalid YAML: " + cause}}
 		}
 		return nil, Errors{{File: file, Problem: strings.TrimPrefix(err.Error(), "yaml: ")}}
 	}
 	cases := p.parseTable(doc.Content[0])
 	if err := d.Decode(&second); err != io.EOF {
-		p.fail(&second, "", "the file must contain only one YAML document")
+		p.addError(&second, "", "the file must contain only one YAML document")
 	}
 	if len(p.errors) == 0 && len(cases) == 0 {
-		p.fail(doc.Content[0], "cases", "no test cases found")
+		p.addError(doc.Content[0], "cases", "no test cases found")
 	}
 	if len(p.errors) > 0 {
 		return nil, p.errors
@@ -112,28 +112,28 @@ func (e Errors) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-type parser struct {
-	file       string
-	errors     Errors
-	defaults   fieldSetters
-	clients    map[string]tableEntry
-	mergeCount int
+type testTableParser struct {
+	file          string
+	errors        Errors
+	defaults      requestFieldSetters
+	clients       map[string]clientOrOperation
+	mergeKeyCount int
 }
 
 // A tableEntry is a client or an operation of a case, together with the name
 // that it has in reports.
-type tableEntry struct {
+type clientOrOperation struct {
 	name   string
-	fields fieldSetters
+	fields requestFieldSetters
 }
 
-func (p *parser) fail(n *yaml.Node, field, format string, args ...any) {
+func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...any) {
 	p.errors = append(p.errors, &Error{p.file, n.Line, field, fmt.Sprintf(format, args...)})
 }
 
 // parseTable parses the top-level object of the document.
-func (p *parser) parseTable(n *yaml.Node) []Case {
-	p.clients = map[string]tableEntry{}
+func (p *testTableParser) parseTable(n *yaml.Node) []Case {
+	p.clients = map[string]clientOrOperation{}
 	var cases *yaml.Node
 	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
@@ -143,9 +143,9 @@ func (p *parser) parseTable(n *yaml.Node) []Case {
 			p.forEachMember(v, "clients", func(name string, v *yaml.Node) {
 				at := "clients." + name
 				if name == "nobody" {
-					p.fail(v, at, "the name \"nobody\" is reserved for the client without an identity")
+					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clients[name] = tableEntry{name, p.parseClientFields(v, at)}
+				p.clients[name] = clientOrOperation{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -160,9 +160,9 @@ func (p *parser) parseTable(n *yaml.Node) []Case {
 
 // parseCase parses one entry of cases and expands it into one Case for each
 // combination of client and operation.
-func (p *parser) parseCase(n *yaml.Node, at string) []Case {
+func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
-	var own fieldSetters
+	var own requestFieldSetters
 	var from, to, expect *yaml.Node
 	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
 		func(key string, v *yaml.Node) {
@@ -178,7 +178,7 @@ func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 			case "by":
 				c.Expect.DecidedBy = p.parseString(v, at+".by")
 				if _, _, ok := parseExpectedPolicy(c.Expect.DecidedBy); !ok {
-					p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none",
+					p.addError(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none",
 						c.Expect.DecidedBy)
 				}
 			default:
@@ -189,10 +189,10 @@ func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 		return nil
 	}
 	if c.Name == "" {
-		p.fail(n, at, "name is missing")
+		p.addError(n, at, "name is missing")
 	}
 	if expect == nil {
-		p.fail(n, at, "expect is missing: set it to allow, deny or ask")
+		p.addError(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
 	clients := p.parseEntries(from, at+".from", p.parseClient)
@@ -206,7 +206,7 @@ func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 		for j, operation := range operations {
 			one := c
 			one.Expect.Decision = decisions[i][j]
-			for _, f := range []*fieldSetters{&p.defaults, &own, &caller.fields, &operation.fields} {
+			for _, f := range []*requestFieldSetters{&p.defaults, &own, &caller.fields, &operation.fields} {
 				f.apply(&one)
 			}
 			if !one.Query.TCP {
@@ -234,8 +234,8 @@ func joinNonEmpty(parts ...string) string {
 // parseDecisionMatrix parses the expect field n into the expected decision for
 // each client and operation. If n is an object, its keys name the clients and
 // replace *clients.
-func (p *parser) parseDecisionMatrix(
-	n *yaml.Node, at string, clients *[]tableEntry, operations int, hasFrom bool,
+func (p *testTableParser) parseDecisionMatrix(
+	n *yaml.Node, at string, clients *[]clientOrOperation, operations int, hasFrom bool,
 ) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
@@ -249,7 +249,7 @@ func (p *parser) parseDecisionMatrix(
 		return out
 	}
 	if hasFrom {
-		p.fail(n, at, "remove \"from\": the clients are already listed under \"expect\"")
+		p.addError(n, at, "remove \"from\": the clients are already listed under \"expect\"")
 		return nil
 	}
 	*clients = nil
@@ -265,7 +265,7 @@ func (p *parser) parseDecisionMatrix(
 			return
 		}
 		if len(v.Content) != operations {
-			p.fail(v, at+"."+name, "got %d expected decisions for %d operations", len(v.Content), operations)
+			p.addError(v, at+"."+name, "got %d expected decisions for %d operations", len(v.Content), operations)
 			ok = false
 		}
 		var row []Decision
@@ -282,26 +282,26 @@ func (p *parser) parseDecisionMatrix(
 	return out
 }
 
-func (p *parser) parseDecision(n *yaml.Node, at string) (Decision, bool) {
+func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool) {
 	v, ok := decisionFromString(n.Value)
 	if !ok || n.Kind != yaml.ScalarNode {
-		p.fail(n, at, "invalid value %q: must be allow, deny or ask", n.Value)
+		p.addError(n, at, "invalid value %q: must be allow, deny or ask", n.Value)
 	}
 	return v, ok
 }
 
 // parseEntries parses n, which is a single entry or a list of entries, using
 // read. If n is nil, it returns one entry without fields.
-func (p *parser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, string) tableEntry) []tableEntry {
+func (p *testTableParser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, string) clientOrOperation) []clientOrOperation {
 	switch {
 	case n == nil:
-		return []tableEntry{{}}
+		return []clientOrOperation{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []tableEntry{read(n, at)}
+		return []clientOrOperation{read(n, at)}
 	case len(n.Content) == 0:
-		p.fail(n, at, "the list must not be empty")
+		p.addError(n, at, "the list must not be empty")
 	}
-	var out []tableEntry
+	var out []clientOrOperation
 	for i, item := range n.Content {
 		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
@@ -318,10 +318,10 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 }
 
 // parseClient parses an entry of from.
-func (p *parser) parseClient(n *yaml.Node, at string) tableEntry {
+func (p *testTableParser) parseClient(n *yaml.Node, at string) clientOrOperation {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
-		return tableEntry{f.describe(), f}
+		return clientOrOperation{f.describe(), f}
 	}
 	name := p.parseString(n, at)
 	if c, ok := p.clients[name]; ok {
@@ -332,28 +332,28 @@ func (p *parser) parseClient(n *yaml.Node, at string) tableEntry {
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")
 		}
-		p.fail(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return tableEntry{}
+		p.addError(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
+		return clientOrOperation{}
 	}
-	return tableEntry{name, p.parseClientFields(n, at)}
+	return clientOrOperation{name, p.parseClientFields(n, at)}
 }
 
-func (p *parser) parseClientFields(n *yaml.Node, at string) fieldSetters {
-	var f fieldSetters
+func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
+	var f requestFieldSetters
 	if n.Kind == yaml.ScalarNode {
 		p.parseField("source", n, at, &f)
 		return f
 	}
-	p.parseFields(n, at, &f, entryFields)
+	p.parseFields(n, at, &f, fromAndToFields)
 	return f
 }
 
 // parseOperation parses an entry of to.
-func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
-	var f fieldSetters
+func (p *testTableParser) parseOperation(n *yaml.Node, at string) clientOrOperation {
+	var f requestFieldSetters
 	if n.Kind != yaml.ScalarNode {
-		p.parseFields(n, at, &f, entryFields)
-		return tableEntry{f.describe(), f}
+		p.parseFields(n, at, &f, fromAndToFields)
+		return clientOrOperation{f.describe(), f}
 	}
 	words := strings.Fields(p.parseString(n, at))
 	switch {
@@ -364,19 +364,19 @@ func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
 		f.add(func(c *Case) { c.Query.Path = words[0] })
 	default:
-		p.fail(n, at,
+		p.addError(n, at,
 			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return tableEntry{n.Value, f}
+	return clientOrOperation{n.Value, f}
 }
 
 // fieldSetters holds the functions that apply the request fields of an object
 // to a Case, in order.
-type fieldSetters struct{ setters []func(*Case) }
+type requestFieldSetters struct{ setters []func(*Case) }
 
-func (f *fieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }
+func (f *requestFieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }
 
-func (f *fieldSetters) apply(c *Case) {
+func (f *requestFieldSetters) apply(c *Case) {
 	for _, set := range f.setters {
 		set(c)
 	}
@@ -384,7 +384,7 @@ func (f *fieldSetters) apply(c *Case) {
 
 // describe returns a name for an entry, built from the request fields that it
 // sets.
-func (f *fieldSetters) describe() string {
+func (f *requestFieldSetters) describe() string {
 	var c Case
 	f.apply(&c)
 	var words []string
@@ -394,14 +394,14 @@ func (f *fieldSetters) describe() string {
 		}
 	}
 	q := &c.Query
-	add(strings.TrimPrefix(q.Source, "spiffe://"))
+	add(strings.TrimPrefix(q.ClientIdentity, "spiffe://"))
 	add(q.Method)
 	add(q.Host + q.Path)
 	for _, h := range q.Headers {
 		add(h.Name + ": " + h.Value)
 	}
 	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port,
-		TCP: q.TCP}); len(rest.Args()) > 0 {
+		TCP: q.TCP}); len(rest.CheckCommandArgs()) > 0 {
 		add(rest.ShellArgs())
 	}
 	return strings.Join(words, " ")

@@ -39,9 +39,9 @@ type Case struct {
 	Line int
 	// For is the target, such as Service/shop/cart. If it is empty,
 	// [Environment.TargetOptions] selects the target.
-	For    string
-	Query  query.Query
-	Expect Expectation
+	TargetName string
+	Query      query.Query
+	Expect     Expectation
 }
 
 // Location returns the position of the case as file:line.

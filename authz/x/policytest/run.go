@@ -17,20 +17,20 @@ type Result struct {
 	// SkippedInput lists the skipped input that the outcomes depend on. The
 	// caller sets it.
 	SkippedInput []manifest.SkippedInput
-	Outcomes     []Outcome
+	Outcomes     []CaseOutcome
 	Coverage     Coverage
 }
 
 // An Outcome is the result of one test case.
-type Outcome struct {
+type CaseOutcome struct {
 	Case Case
 	// Err is non-nil if the request could not be evaluated, in which case the
 	// test case has failed.
 	Err error
 	// Got is the actual decision, and DecidedBy describes the policy that made
 	// it.
-	Got       Decision
-	DecidedBy string
+	ActualDecision Decision
+	DecidedBy      string
 	// Reasons explains a failure by the rules that matched or should have
 	// matched. It is empty if the case passed.
 	Reasons []string
@@ -56,11 +56,11 @@ type runner struct {
 	probes    map[*proxypath.ProxyRules][]coverageProbe
 }
 
-func (r *runner) runCase(c Case) (Outcome, error) {
-	o := Outcome{Case: c}
+func (r *runner) runCase(c Case) (CaseOutcome, error) {
+	o := CaseOutcome{Case: c}
 	options := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
-	if c.For != "" {
-		options.For = c.For
+	if c.TargetName != "" {
+		options.TargetName = c.TargetName
 	}
 	result, err := r.evaluator.Evaluate(options, &c.Query)
 	if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
@@ -70,12 +70,12 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 		o.Err = err
 		return o, nil //nolint:nilerr // fails the case, not the run
 	}
-	o.Case.For, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination), result.Port, result.TCP
+	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination), result.Port, result.TCP
 	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}
 	decision, proxyResult := result.Decision()
-	if decision == proxypath.Depends {
+	if decision == proxypath.DependsOnPath {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
 		if result.VariesByPod {
@@ -83,12 +83,12 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 		}
 		return o, nil
 	}
-	o.Got = map[proxypath.Decision]Decision{
-		proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated,
+	o.ActualDecision = map[proxypath.Decision]Decision{
+		proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
 	}[decision]
 	if proxyResult == nil {
 		o.DecidedBy, o.Passed = "none: no policy applies",
-			o.Got == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
+			o.ActualDecision == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
 		return o, nil
 	}
 	if proxyResult.RejectReason != "" {
@@ -97,14 +97,14 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 		return o, nil
 	}
 	decided := proxyResult.Verdict.Decision
-	if o.Got == Delegated {
+	if o.ActualDecision == Delegated {
 		decided = *proxyResult.Verdict.Custom
 	}
-	o.DecidedBy = describeDecider(decided, proxyResult.Verdict)
+	o.DecidedBy = describeDecisionSource(decided, proxyResult.Verdict)
 	if proxyResult.Enforcer != istio.ByWaypoint {
 		o.DecidedBy += ", at " + proxyResult.String()
 	}
-	o.Passed = o.Got == c.Expect.Decision && matchesExpectedPolicy(c.Expect.DecidedBy, decided)
+	o.Passed = o.ActualDecision == c.Expect.Decision && matchesExpectedPolicy(c.Expect.DecidedBy, decided)
 	if !o.Passed {
 		o.Reasons = r.explainFailure(proxyResult.Rules.Chain.Explain(proxyResult.Request), c.Expect)
 	}
@@ -137,7 +137,7 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 				break
 			}
 			for _, a := range probes {
-				a.record(s.Request, &s.Verdict)
+				a.recordHit(s.Request, &s.Verdict)
 			}
 			if !s.Verdict.Allowed {
 				break
@@ -149,7 +149,7 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 
 // describeDecider describes how d was reached. If a policy decided, the result
 // has the format of [Expectation.DecidedBy].
-func describeDecider(d authz.Decision, v authz.Verdict) string {
+func describeDecisionSource(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():
 		return fmt.Sprintf("%s/%s[%d]", d.Source.Namespace, d.Source.Name, d.Source.Rule)

@@ -14,7 +14,7 @@ import (
 type clientProfile struct {
 	// bypassReason explains why the client's requests bypass waypoints. It is
 	// empty if they do not.
-	bypassReason string
+	waypointBypassReason string
 	// outsideMesh is true if the client's pods are not in the mesh, so that
 	// their connections have no identity.
 	outsideMesh bool
@@ -36,7 +36,7 @@ func (c clientProfile) pathKey() string {
 	if c == (clientProfile{}) {
 		return ""
 	}
-	return fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
+	return fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
 		c.excludedPorts)
 }
 
@@ -52,7 +52,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	ofGateway := func(name string) clientProfile {
 		c := clientProfile{isGateway: true}
 		if !set.IngressUsesWaypoint(called) {
-			c.bypassReason = fmt.Sprintf(
+			c.waypointBypassReason = fmt.Sprintf(
 				"%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
 					"with istio.io/ingress-use-waypoint: true", identity, name)
 		}
@@ -78,7 +78,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 			modes, excluded = append(modes, w.Mode), set.ExcludedOutboundPorts(w)
 		}
 	}
-	if len(modes) == 0 && manifest.IsGatewayAccount(account) {
+	if len(modes) == 0 && manifest.IsGatewayServiceAccount(account) {
 		return ofGateway("an ingress gateway (assumed from its name)")
 	}
 	if len(modes) != 1 {
@@ -88,11 +88,11 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	case istio.HasSidecar:
 		return clientProfile{
 			hasSidecar: true, excludedPorts: excluded,
-			bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
+			waypointBypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
 		return clientProfile{outsideMesh: true,
-			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
+			waypointBypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 				"have no identity and bypass waypoints", identity)}
 	}
 	return clientProfile{}
@@ -101,7 +101,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 // ClientsWithOtherPaths returns identities from the input whose requests may
 // take a different path than those of an unknown client. The result includes
 // the gateways, one client with a sidecar, and one client outside the mesh.
-func ClientsWithOtherPaths(set *manifest.Set) []string {
+func ClientsWithDistinctPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}
 	add := func(key, namespace, account string) {

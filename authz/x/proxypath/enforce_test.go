@@ -19,7 +19,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 	counts := map[istio.Enforcer]int{}
 	for seed := range uint64(1200) {
 		text, _ := meshgen.RandomMesh(seed)
-		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					continue
 				}
 				plan, err := Find(set, Options{
-					TargetOptions: manifest.TargetOptions{For: "Workload/" + w.Namespace + "/" + w.Name},
+					TargetOptions: manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
 					SkipNameCheck: true,
 				})
 				if err != nil {
@@ -65,7 +65,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					continue
 				}
 				plan, err := Find(set, Options{
-					TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(s.Object)}, SkipNameCheck: true,
+					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)}, SkipNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)

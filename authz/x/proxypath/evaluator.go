@@ -32,20 +32,20 @@ type Evaluator struct {
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
-	plans          map[planKey]*Plan
-	clientPathKeys map[clientKey]string
+	plans          map[planCacheKey]*Plan
+	clientPathKeys map[clientDestinationKey]string
 	rulesByKey     map[string]*ProxyRules
 	rulesByProxy   map[*Proxy]*ProxyRules
 }
 
-type planKey struct {
+type planCacheKey struct {
 	target, waypoint, client string
 	port                     uint16
-	tcp, exact               bool
-	pods                     istio.Mode
+	tcp, skipNameCheck       bool
+	defaultPodMode           istio.Mode
 }
 
-type clientKey struct {
+type clientDestinationKey struct {
 	destination istio.Object
 	client      string
 }
@@ -93,10 +93,10 @@ const (
 	Deny  Decision = "DENY"
 	// Delegate means that the request passes if an extension provider (action
 	// CUSTOM) allows it.
-	Delegate Decision = "ASK"
+	DelegateToProvider Decision = "ASK"
 	// Depends means that the outcome depends on facts that the input does not
 	// show, or on which pod receives the request.
-	Depends Decision = "DEPENDS"
+	DependsOnPath Decision = "DEPENDS"
 )
 
 // Evaluate evaluates q at every proxy on every path that it may take. The
@@ -106,7 +106,7 @@ const (
 // It returns an error if the policies are invalid or if the destination cannot
 // be determined.
 func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
-	o.Client, o.Port, o.TCP = q.Source, q.Port, o.TCP || q.TCP
+	o.Client, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.TCP
 	plan, err := j.Plan(o)
 	if err != nil {
 		return nil, err
@@ -136,12 +136,12 @@ func (j *Evaluator) evaluateAt(p *Proxy, q *query.Query) (ProxyResult, error) {
 	case j.Authenticate != nil:
 		out.RejectReason, err = j.Authenticate(p, &seen)
 	case !j.SkipAuthentication && !seen.TCP:
-		out.RejectReason = jwtsim.ApplyFilter(&seen, j.Set, out.Rules.JWTRules)
+		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, j.Set, out.Rules.JWTRules)
 	}
-	if out.RejectReason = cmp.Or(p.Rejection, out.RejectReason); out.RejectReason != "" || err != nil {
+	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
 		return out, err
 	}
-	request, err := seen.Request(j.PathOptions)
+	request, err := seen.ToAuthzRequest(j.PathOptions)
 	if err != nil {
 		out.RejectReason = err.Error()
 		return out, nil //nolint:nilerr // a rejection is a result, not an error
@@ -154,15 +154,15 @@ func (j *Evaluator) evaluateAt(p *Proxy, q *query.Query) (ProxyResult, error) {
 func (j *Evaluator) Plan(o Options) (*Plan, error) {
 	client := o.Client
 	o.Client = ""
-	plan, err := j.cachedPlan(planKey{target: o.For}, o)
+	plan, err := j.cachedPlan(planCacheKey{target: o.TargetName}, o)
 	if err != nil || client == "" {
 		return plan, err
 	}
-	key := clientKey{plan.Destination, client}
+	key := clientDestinationKey{plan.Destination, client}
 	kind, known := j.clientPathKeys[key]
 	if !known {
 		if j.clientPathKeys == nil || len(j.clientPathKeys) >= maxCacheEntries {
-			j.clientPathKeys = map[clientKey]string{}
+			j.clientPathKeys = map[clientDestinationKey]string{}
 		}
 		kind = classifyClient(j.Set, plan.Destination, client).pathKey()
 		j.clientPathKeys[key] = kind
@@ -172,11 +172,11 @@ func (j *Evaluator) Plan(o Options) (*Plan, error) {
 		return plan, nil
 	}
 	o.Client = client
-	return j.cachedPlan(planKey{target: o.For, client: kind}, o)
+	return j.cachedPlan(planCacheKey{target: o.TargetName, client: kind}, o)
 }
 
-func (j *Evaluator) cachedPlan(key planKey, o Options) (*Plan, error) {
-	key.waypoint, key.port, key.tcp, key.exact, key.pods = o.Waypoint, o.Port, o.TCP, o.SkipNameCheck, o.DefaultPodMode
+func (j *Evaluator) cachedPlan(key planCacheKey, o Options) (*Plan, error) {
+	key.waypoint, key.port, key.tcp, key.skipNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP, o.SkipNameCheck, o.DefaultPodMode
 	if plan := j.plans[key]; plan != nil {
 		return plan, nil
 	}
@@ -185,7 +185,7 @@ func (j *Evaluator) cachedPlan(key planKey, o Options) (*Plan, error) {
 		return nil, err
 	}
 	if j.plans == nil || len(j.plans) >= maxCacheEntries {
-		j.plans, j.rulesByProxy = map[planKey]*Plan{}, nil
+		j.plans, j.rulesByProxy = map[planCacheKey]*Plan{}, nil
 	}
 	j.plans[key] = plan
 	return plan, nil
@@ -227,7 +227,7 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 // and can see the same request attributes.
 func (p *Proxy) rulesKey() string {
 	t := &p.Target
-	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "", p.NoIdentity)
+	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "", p.NoClientIdentity)
 	if w := t.Workload; w != nil {
 		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
 	}
@@ -264,7 +264,7 @@ func (s *ProxyResult) Decision() Decision {
 	case !s.isAllowed():
 		return Deny
 	case s.Verdict.Custom != nil:
-		return Delegate
+		return DelegateToProvider
 	}
 	return Allow
 }
@@ -281,7 +281,7 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 			one = d.Decision()
 		}
 		if out != "" && out != one {
-			return Depends, nil
+			return DependsOnPath, nil
 		}
 		out = one
 		if by == nil || len(by.Rules.Chain) == 0 && d != nil {

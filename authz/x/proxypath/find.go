@@ -32,10 +32,10 @@ func Find(set *manifest.Set, o Options) (*Plan, error) {
 		return nil, err
 	}
 	if f.client = classifyClient(set, f.plan.Destination, o.Client); f.client.outsideMesh {
-		f.addNote("%s", f.client.bypassReason)
+		f.addNote("%s", f.client.waypointBypassReason)
 	}
 	if f.plan.Port == 0 {
-		f.plan.Port = set.OnlyPort(f.plan.Destination)
+		f.plan.Port = set.SingleServicePort(f.plan.Destination)
 	}
 	declared, known := set.Port(f.plan.Destination, f.plan.Port)
 	asTCP := known && !declared.HTTP && !f.TCP
@@ -96,7 +96,7 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 func (f *pathFinder) addPath(w Path) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
-		for _, note := range f.set.SetProviders(&p.Target) {
+		for _, note := range f.set.SetExtensionProviders(&p.Target) {
 			if !slices.Contains(f.plan.Notes, note) {
 				f.plan.Notes = append(f.plan.Notes, note)
 			}
@@ -157,7 +157,7 @@ func (f *pathFinder) findServicePaths() error {
 		if cases[0].object.Kind != "Workload" {
 			cases[0].Waypoint, _ = f.set.NamespaceWaypoint(s.Namespace)
 		}
-		if s.Waypoint != nil || f.set.IsReferenced(s.Object) {
+		if s.Waypoint != nil || f.set.IsInTargetRefs(s.Object) {
 			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
 				"Service do not "+
 				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
@@ -170,10 +170,10 @@ func (f *pathFinder) findServicePaths() error {
 		return err
 	}
 	var before []Proxy
-	if first != nil && f.client.bypassReason == "" {
+	if first != nil && f.client.waypointBypassReason == "" {
 		before = []Proxy{*first}
 	} else if first != nil && !f.client.outsideMesh {
-		f.addNote("%s", f.client.bypassReason)
+		f.addNote("%s", f.client.waypointBypassReason)
 	}
 	f.addPodPaths(before, f.servicePods())
 	return nil
@@ -185,7 +185,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.plan.Destination
 	svc := f.set.Service(o)
 	forAll := f.hasGatewayClassPolicy()
-	named := f.set.IsReferenced(o) ||
+	named := f.set.IsInTargetRefs(o) ||
 		f.set.HasAuthentication(&manifest.Target{Object: o, Target: istio.Target{RootNamespace: f.set.RootNamespace()}})
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
@@ -200,8 +200,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		}
 	}
 	choice := f.TargetOptions
-	choice.For = manifest.ObjectName(o)
-	t, err := f.set.Target(choice)
+	choice.TargetName = manifest.ObjectName(o)
+	t, err := f.set.ResolveTarget(choice)
 	if err != nil && (named || f.set.HasGatewayTargetRefs()) {
 		return nil, err
 	}
@@ -227,14 +227,14 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		Name: cmp.Or(t.Gateway.Name, "waypoint"),
 	}
 	return &Proxy{
-		Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false),
+		Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, RewriteRoutes: f.rewritingRoutes(false),
 	}, nil
 }
 
 // hasGatewayClassPolicy reports whether a policy targets the waypoint
 // GatewayClass, and therefore all waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.set.IsReferenced(istio.Object{
+	return f.set.IsInTargetRefs(istio.Object{
 		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass,
 	})
 }
@@ -265,9 +265,9 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 // rewritingRoutes returns the routes that rewrite a request before the next
 // proxy sees it, with one list per preceding proxy. That proxy is the client's
 // sidecar or gateway or, if behindWaypoint is true, the waypoint.
-func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.Route {
-	var ofGateway, ofMesh []*manifest.Route
-	for _, r := range f.set.Routes(f.plan.Destination) {
+func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteRoute {
+	var ofGateway, ofMesh []*manifest.RewriteRoute
+	for _, r := range f.set.RewriteRoutesTo(f.plan.Destination) {
 		switch {
 		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
 			ofMesh = append(ofMesh, r)
@@ -276,5 +276,5 @@ func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.Route {
 			ofGateway = append(ofGateway, r)
 		}
 	}
-	return slices.DeleteFunc([][]*manifest.Route{ofGateway, ofMesh}, func(r []*manifest.Route) bool { return r == nil })
+	return slices.DeleteFunc([][]*manifest.RewriteRoute{ofGateway, ofMesh}, func(r []*manifest.RewriteRoute) bool { return r == nil })
 }

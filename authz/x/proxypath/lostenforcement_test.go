@@ -64,7 +64,7 @@ func TestLostEnforcement(t *testing.T) {
 		documents := slices.DeleteFunc(strings.Split(text, "---\n"), func(d string) bool {
 			return slices.ContainsFunc(without, func(w string) bool { return strings.Contains(d, w) })
 		})
-		set, err := manifest.Read([]manifest.Source{
+		set, err := manifest.Read([]manifest.SourceFile{
 			{Name: "mesh.yaml", Data: []byte(strings.Join(documents, "---\n"))},
 		}, manifest.Options{})
 		if err != nil {

@@ -13,8 +13,8 @@ import (
 // A podCandidate describes pods that may be the destination of a request.
 type podCandidate struct {
 	istio.Workload
-	object    istio.Object
-	condition string // "" if the pods are known to exist
+	object             istio.Object
+	existenceCondition string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the paths to pods that are called by IP address or
@@ -46,7 +46,7 @@ func (f *pathFinder) findWorkloadPaths() {
 // be for workloads or for all traffic.
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
-	if at == nil || f.client.bypassReason != "" || f.set.IsGateway(w.Namespace, w.Labels) {
+	if at == nil || f.client.waypointBypassReason != "" || f.set.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
 	switch g := f.set.Gateway(at.Namespace, at.Name); {
@@ -60,7 +60,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	t := f.newTarget(f.plan.Destination)
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
 	return []Proxy{
-		{Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false)},
+		{Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port, RewriteRoutes: f.rewritingRoutes(false)},
 	}
 }
 
@@ -77,12 +77,12 @@ func parseLabels(text string) map[string]string {
 
 // anyPod is the workload name that represents pods of which only the namespace
 // is known.
-const anyPod = "*"
+const anyPodName = "*"
 
 // formatLabels formats labels as a=b,c=d. It returns anyPod if there are none.
 func formatLabels(labels map[string]string) string {
 	if len(labels) == 0 {
-		return anyPod
+		return anyPodName
 	}
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
@@ -132,10 +132,10 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 			}
 		}
 	}
-	one := podCandidate{
+	base := podCandidate{
 		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.set.NamespaceMode(o.Namespace)}, object: o,
 	}
-	return f.withLabelVariants(one, func(labels map[string]string) bool {
+	return f.withLabelVariants(base, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
 	})
 }
@@ -143,26 +143,26 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 // withLabelVariants returns one, followed by a variant for each policy selector
 // that the pods could also match if they had more labels. The function may
 // reports whether the pods can have the labels of a selector.
-func (f *pathFinder) withLabelVariants(one podCandidate, may func(labels map[string]string) bool) []podCandidate {
-	out := []podCandidate{one}
-	for _, p := range f.set.SelectorPolicies(one.Namespace) {
+func (f *pathFinder) withLabelVariants(base podCandidate, canHaveLabels func(labels map[string]string) bool) []podCandidate {
+	out := []podCandidate{base}
+	for _, p := range f.set.SelectorPolicies(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
-		if matchesSelector(one.Labels, more) || labelsConflict(one.Labels, more) || !may(more) {
+		if matchesSelector(base.Labels, more) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
 			continue
 		}
-		with := one
-		with.Labels = maps.Clone(one.Labels)
+		with := base
+		with.Labels = maps.Clone(base.Labels)
 		if with.Labels == nil {
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.condition = "its pods have " + formatLabels(more)
-		if !slices.ContainsFunc(out, func(c podCandidate) bool { return c.condition == with.condition }) {
+		with.existenceCondition = "its pods have " + formatLabels(more)
+		if !slices.ContainsFunc(out, func(c podCandidate) bool { return c.existenceCondition == with.existenceCondition }) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].condition = "no policy selects its pods by label"
+		out[0].existenceCondition = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -197,17 +197,17 @@ func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 	uncertain := false
 	for i := range cases {
 		c := &cases[i]
-		for _, mode := range f.possibleModes(c, len(before) > 0) {
+		for _, mode := range f.possibleDataplaneModes(c, len(before) > 0) {
 			p, enforced := f.podProxy(c, mode, before)
-			transports := f.transports(&p)
+			transports := f.possibleTransports(&p)
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
-				p.NoIdentity, p.Rejection = t.plaintext, t.rejection
-				w := Path{Condition: c.condition, Proxies: slices.Clone(before)}
-				key, decides := "nobody", !t.bypass && (enforced != "" || t.rejection != "")
+				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.rejectionReason
+				w := Path{Condition: c.existenceCondition, Proxies: slices.Clone(before)}
+				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
-						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejection)
+						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
 					if f.assumedWaypointNote != "" {
 						f.addNote("%s", f.assumedWaypointNote)
 						f.assumedWaypointNote = ""
@@ -215,7 +215,7 @@ func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 				}
 				if c.Mode == istio.ModeUnknown && len(before) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.Condition = joinConditions(c.condition, map[istio.Mode]string{
+					w.Condition = joinConditions(c.existenceCondition, map[istio.Mode]string{
 						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 					}[mode])
 				}
@@ -230,7 +230,7 @@ func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 		}
 	}
 	f.plan.VariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c podCandidate) bool {
-		return c.condition != "" || len(f.possibleModes(&c, len(before) > 0)) > 1
+		return c.existenceCondition != "" || len(f.possibleDataplaneModes(&c, len(before) > 0)) > 1
 	})
 	if len(groups) == 0 {
 		groups = []group{{path: Path{Proxies: before}}}
@@ -252,7 +252,7 @@ func joinConditions(a, b string) string {
 
 // possibleModes returns the data plane modes that the pods c may have. Pods
 // behind a waypoint are assumed to be in ambient mode if their mode is unknown.
-func (f *pathFinder) possibleModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
+func (f *pathFinder) possibleDataplaneModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.set.IsGateway(c.Namespace, c.Labels):
 		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
@@ -287,9 +287,9 @@ func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, before []Proxy) 
 	w.Mode = mode
 	p = Proxy{
 		Enforcer: istio.ByZtunnel, Object: c.object, Target: f.newTarget(f.plan.Destination),
-		NoIdentity: f.client.outsideMesh,
+		NoClientIdentity: f.client.outsideMesh,
 	}
-	p.Routes = f.rewritingRoutes(len(before) > 0)
+	p.RewriteRoutes = f.rewritingRoutes(len(before) > 0)
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar
 	}

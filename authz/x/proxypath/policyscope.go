@@ -17,11 +17,11 @@ const placeholderName = "*"
 // input assigns to it, or a pod that has exactly the labels of its selector.
 // Another policy that applies to all of these targets applies wherever this one
 // does.
-func MinimalTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
+func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	f := &pathFinder{set: set, plan: &Plan{}}
 	refs := manifest.TargetRefsIn(namespace, spec)
 	if len(refs) == 0 {
-		return f.minimalSelectorTargets(namespace, spec)
+		return f.guaranteedSelectorTargets(namespace, spec)
 	}
 	var out []manifest.Target
 	for _, o := range refs {
@@ -55,7 +55,7 @@ func MinimalTargets(set *manifest.Set, namespace string, spec manifest.Attachmen
 // targetRefs. The target is a pod in ambient mode, or a pod with a sidecar if
 // ztunnel would not enforce the policy. Sidecars enforce every policy that
 // ztunnel does.
-func (f *pathFinder) minimalSelectorTargets(namespace string, spec manifest.AttachmentSpec) []manifest.Target {
+func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.set.RootNamespace() {
 		w.Namespace = placeholderName // the policy is mesh-wide
@@ -71,7 +71,7 @@ func (f *pathFinder) minimalSelectorTargets(namespace string, spec manifest.Atta
 // MayOverlap reports whether two resources, each an AuthorizationPolicy or a
 // RequestAuthentication, may apply to the same request. If the input is
 // inconclusive, it returns true.
-func MayOverlap(
+func PoliciesMayOverlap(
 	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,
 	other manifest.AttachmentSpec,
 ) bool {
@@ -80,8 +80,8 @@ func MayOverlap(
 			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsIn(namespace, spec))
 		})
 	}
-	if names(MinimalTargets(set, namespace, spec), otherNamespace, other) ||
-		names(MinimalTargets(set, otherNamespace, other), namespace, spec) {
+	if names(GuaranteedTargets(set, namespace, spec), otherNamespace, other) ||
+		names(GuaranteedTargets(set, otherNamespace, other), namespace, spec) {
 		return true
 	}
 	root := set.RootNamespace()

@@ -104,13 +104,13 @@ type Proxy struct {
 	Port uint16
 	// NoIdentity is true if the connection is plaintext and so has no client
 	// identity.
-	NoIdentity bool
+	NoClientIdentity bool
 	// Rejection explains why the proxy closes the connection before it
 	// evaluates any policy. It is empty if the proxy accepts the connection.
-	Rejection string
+	RejectionReason string
 	// Routes holds the routes that rewrite the path and host before the proxy
 	// sees the request. It has one list for each preceding proxy, in order.
-	Routes [][]*manifest.Route
+	RewriteRoutes [][]*manifest.RewriteRoute
 }
 
 // ObservedQuery returns the client's request q as p sees it.
@@ -120,13 +120,13 @@ func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 	if p.Enforcer != istio.ByWaypoint {
 		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
 	}
-	if p.NoIdentity {
-		q.Source = ""
+	if p.NoClientIdentity {
+		q.ClientIdentity = ""
 	}
 	if p.WaypointIdentity != "" {
-		q.Source, q.SourceIP = p.WaypointIdentity, netip.Addr{}
+		q.ClientIdentity, q.SourceIP = p.WaypointIdentity, netip.Addr{}
 	}
-	for _, ofProxy := range p.Routes {
+	for _, ofProxy := range p.RewriteRoutes {
 		for _, r := range ofProxy {
 			if host, path, changed := r.Rewrite(&q); changed && !q.TCP {
 				q.Host, q.Path = host, path
@@ -157,7 +157,7 @@ func describePods(o istio.Object) string {
 	if o.Kind == "Workload" && strings.Contains(o.Name, "=") {
 		return fmt.Sprintf("pods with %s in %s", o.Name, o.Namespace)
 	}
-	if o.Kind == "Workload" && o.Name == anyPod {
+	if o.Kind == "Workload" && o.Name == anyPodName {
 		return "the pods of namespace " + o.Namespace
 	}
 	if o.Kind != "Workload" {

@@ -21,19 +21,19 @@ var workloadKinds = []string{
 // resolveTarget returns the destination that the options select, or the only
 // possible destination if they select none.
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
-	if f.For == "" {
+	if f.TargetName == "" {
 		if len(f.set.CandidateTargets()) == 0 && f.set.HasWorkloadPolicies() {
-			return f.onlySelectorTarget()
+			return f.uniqueSelectorTarget()
 		}
 		if len(f.set.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
 			return f.gatewayClassTargets()[0], nil // the same policies apply to all of them
 		}
 		return f.set.ChooseTarget(f.TargetOptions)
 	}
-	kind, rest, ok := strings.Cut(f.For, "/")
+	kind, rest, ok := strings.Cut(f.TargetName, "/")
 	if !ok || !slices.Contains(workloadKinds, strings.ToLower(kind)) {
 		if f.SkipNameCheck {
-			return manifest.ParseObjectIn(f.For, f.Namespace)
+			return manifest.ParseObjectIn(f.TargetName, f.Namespace)
 		}
 		o, err := f.set.ChooseTarget(f.TargetOptions)
 		if err != nil {
@@ -46,7 +46,7 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		namespace, name = firstNonEmpty(f.Namespace, "default"), rest
 	}
 	o := istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
-	if strings.Contains(name, "=") || name == anyPod || f.SkipNameCheck {
+	if strings.Contains(name, "=") || name == anyPodName || f.SkipNameCheck {
 		return o, nil
 	}
 	var names []string
@@ -57,13 +57,13 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		names = append(names, kind+"/"+namespace+"/"+w.Name)
 	}
 	if near := manifest.SuggestName(name, f.serviceNames(namespace)); names == nil && near != "" {
-		return o, fmt.Errorf("%s is not in the input; did you mean Service/%s/%s?", f.For, namespace, near)
+		return o, fmt.Errorf("%s is not in the input; did you mean Service/%s/%s?", f.TargetName, namespace, near)
 	}
 	if names == nil {
 		return o, fmt.Errorf("%s is not in the input, which has no workloads in namespace %s; you can also select "+
-			"pods by label, as in --for Pod/%s/app=%s", f.For, namespace, namespace, name)
+			"pods by label, as in --for Pod/%s/app=%s", f.TargetName, namespace, namespace, name)
 	}
-	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.For,
+	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.TargetName,
 		manifest.ClosestName(kind+"/"+namespace+"/"+name, names))
 }
 
@@ -109,7 +109,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 		}
 	}
 	near := manifest.SuggestName(o.Name, same)
-	if len(names) == 0 || near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKind(o.Kind, o.Namespace) {
+	if len(names) == 0 || near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKindInNamespace(o.Kind, o.Namespace) {
 		if o.Kind == "Gateway" && !f.isUsedAsWaypoint(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))
@@ -146,7 +146,7 @@ type selectedTarget struct {
 // onlySelectorTarget returns the destination of the policies without
 // targetRefs. It returns an error if there is none, or if there are several
 // that are enforced differently.
-func (f *pathFinder) onlySelectorTarget() (istio.Object, error) {
+func (f *pathFinder) uniqueSelectorTarget() (istio.Object, error) {
 	all := f.selectorTargets(false)
 	switch {
 	case len(all) == 0:

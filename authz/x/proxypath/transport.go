@@ -10,16 +10,16 @@ import (
 )
 
 // A transport describes how a connection arrives at the proxy of a pod.
-type transport struct {
+type podTransport struct {
 	// condition describes when this transport is used. It is empty if this is
 	// the only possible transport.
 	condition string
 	// bypass is true if the sidecar does not intercept the port.
-	bypass bool
+	bypassesSidecar bool
 	// plaintext is true if the connection has no client identity.
 	plaintext bool
 	// rejection explains why the proxy closes the connection, if it does.
-	rejection string
+	rejectionReason string
 }
 
 const (
@@ -29,44 +29,44 @@ const (
 
 // IsPortCondition reports whether when, the condition of a [Path], concerns the
 // mutual TLS mode of a port or whether a sidecar intercepts the port.
-func IsPortCondition(when string) bool {
-	return strings.Contains(when, conditionPortBypassed) || strings.Contains(when, conditionMTLSMode)
+func IsPortCondition(condition string) bool {
+	return strings.Contains(condition, conditionPortBypassed) || strings.Contains(condition, conditionMTLSMode)
 }
 
 // transports returns the possible transports of a connection to a pod's proxy.
 // They depend on PeerAuthentications and on the ports that sidecars intercept.
-func (f *pathFinder) transports(p *Proxy) []transport {
+func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {
-		return []transport{{plaintext: p.NoIdentity}}
+		return []podTransport{{plaintext: p.NoClientIdentity}}
 	}
 	sidecar := p.Enforcer == istio.BySidecar
-	var all []transport
+	var all []podTransport
 	if annotation := f.set.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" && p.WaypointIdentity == "" {
 		if p.Port != 0 {
 			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)
-			return []transport{{bypass: true}}
+			return []podTransport{{bypassesSidecar: true}}
 		}
-		all = append(all, transport{condition: conditionPortBypassed + " (" + annotation + ")", bypass: true})
+		all = append(all, podTransport{condition: conditionPortBypassed + " (" + annotation + ")", bypassesSidecar: true})
 	}
 	if p.WaypointIdentity != "" { // A waypoint always uses mutual TLS.
-		return []transport{{}}
+		return []podTransport{{}}
 	}
 	plaintext := f.sendsPlaintext(p)
 	for _, m := range f.set.MTLSModes(w, p.Port) {
-		t := transport{condition: conditionMTLSMode + m.Mode, plaintext: plaintext}
+		t := podTransport{condition: conditionMTLSMode + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
 			f.plan.MayRequireMTLS = true
 			if plaintext {
-				t.rejection = m.Origin + " requires mutual TLS, so the plaintext connection is closed"
+				t.rejectionReason = m.PeerAuthenticationName + " requires mutual TLS, so the plaintext connection is closed"
 			}
 		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
 			t.plaintext = true
-			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.Origin, p)
+			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
-		if !slices.ContainsFunc(all, func(o transport) bool { o.condition = t.condition; return o == t }) {
+		if !slices.ContainsFunc(all, func(o podTransport) bool { o.condition = t.condition; return o == t }) {
 			all = append(all, t)
 		}
 	}
@@ -82,12 +82,12 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	if f.client.outsideMesh {
 		return true
 	}
-	if manifest.ListsPort(f.client.excludedPorts, f.plan.Port) {
+	if manifest.PortListContains(f.client.excludedPorts, f.plan.Port) {
 		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
 			"connection has no identity", f.plan.Port)
 		return true
 	}
-	if f.plan.Destination.Kind != "Workload" || f.For == "" || p.Enforcer != istio.BySidecar {
+	if f.plan.Destination.Kind != "Workload" || f.TargetName == "" || p.Enforcer != istio.BySidecar {
 		return false
 	}
 	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a

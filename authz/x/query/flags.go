@@ -9,7 +9,7 @@ import (
 )
 
 // Args returns the arguments that make "waypoint authz check" evaluate q.
-func (q *Query) Args() []string {
+func (q *Query) CheckCommandArgs() []string {
 	var out []string
 	add := func(flag, value string) {
 		if value != "" {
@@ -53,7 +53,7 @@ func (q *Query) Args() []string {
 // ShellArgs returns [Query.Args] as a single string, quoted for a POSIX shell.
 func (q *Query) ShellArgs() string {
 	var b strings.Builder
-	for i, arg := range q.Args() {
+	for i, arg := range q.CheckCommandArgs() {
 		if i > 0 {
 			b.WriteByte(' ')
 		}
@@ -69,7 +69,7 @@ func (q *Query) String() string {
 	if q.TCP {
 		words = append(words, "TCP")
 	} else {
-		words = append(words, orDash(q.Method), q.Host+orDash(q.Path))
+		words = append(words, dashIfEmpty(q.Method), q.Host+dashIfEmpty(q.Path))
 	}
 	if q.Port != 0 {
 		words = append(words, "to port", strconv.Itoa(int(q.Port)))
@@ -77,10 +77,10 @@ func (q *Query) String() string {
 	if q.DestinationIP.IsValid() {
 		words = append(words, "of", q.DestinationIP.String())
 	}
-	if q.Source == "" {
+	if q.ClientIdentity == "" {
 		words = append(words, "from a client without an identity")
 	} else {
-		words = append(words, "from", strings.TrimPrefix(q.Source, spiffePrefix))
+		words = append(words, "from", strings.TrimPrefix(q.ClientIdentity, spiffePrefix))
 	}
 	if q.SourceIP.IsValid() {
 		words = append(words, "at", q.SourceIP.String())
@@ -111,7 +111,7 @@ func compactJSON(v any) string {
 	return string(b)
 }
 
-func orDash(s string) string {
+func dashIfEmpty(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -32,7 +32,7 @@ type Query struct {
 
 	// Source is the client's identity, with or without the spiffe:// prefix. It
 	// is empty for a client without an identity.
-	Source string
+	ClientIdentity string
 
 	// Method, Scheme, Host and Path are as the client sends them. Host includes
 	// the port, if any.
@@ -75,15 +75,15 @@ var ErrInvalidPath = errors.New(
 // Identity returns Source with the spiffe:// prefix, or "" if the client has no
 // identity.
 func (q *Query) Identity() string {
-	if q.Source == "" || strings.HasPrefix(q.Source, spiffePrefix) {
-		return q.Source
+	if q.ClientIdentity == "" || strings.HasPrefix(q.ClientIdentity, spiffePrefix) {
+		return q.ClientIdentity
 	}
-	return spiffePrefix + q.Source
+	return spiffePrefix + q.ClientIdentity
 }
 
 // Request converts q to the request that a waypoint would see, normalizing the
 // path according to paths. The result shares memory with q.
-func (q *Query) Request(paths pathnorm.Options) (*authz.Request, error) {
+func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
 		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
 		ServerName: strings.ToLower(q.ServerName),

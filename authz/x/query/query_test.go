@@ -12,7 +12,7 @@ import (
 )
 
 var queryWithAllFields = query.Query{
-	Source: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's",
+	ClientIdentity: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's",
 	Scheme: "http", Port: 80,
 	Headers: []query.Header{{Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"}}, Claims: map[string]any{"iss": "me"},
 	SourceIP: netip.MustParseAddr("10.0.0.1"), ServerName: "sni", Metadata: map[string]map[string]any{"f": {"k": "v"}},
@@ -23,7 +23,7 @@ var queryWithAllFields = query.Query{
 // where policies read it.
 func TestRequestHasAllAttributes(t *testing.T) {
 	q := queryWithAllFields
-	r, err := q.Request(pathnorm.Base)
+	r, err := q.ToAuthzRequest(pathnorm.Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,11 +49,11 @@ func TestRequestHasAllAttributes(t *testing.T) {
 		t.Errorf("%v %v %v", r.Destination, r.RemoteIP, r.DirectRemoteIP)
 	}
 	q.TCP = true
-	if r, err = q.Request(pathnorm.Base); err != nil || r.HTTP ||
+	if r, err = q.ToAuthzRequest(pathnorm.Base); err != nil || r.HTTP ||
 		r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
 		t.Errorf("%+v %v", r, err)
 	}
-	if _, err := (&query.Query{Path: "/%00"}).Request(pathnorm.Base); err == nil {
+	if _, err := (&query.Query{Path: "/%00"}).ToAuthzRequest(pathnorm.Base); err == nil {
 		t.Error("a NUL was taken")
 	}
 }
@@ -69,7 +69,7 @@ func TestShellArgsRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := strings.Join(queryWithAllFields.Args(), "\n") + "\n"; string(out) != want {
+	if want := strings.Join(queryWithAllFields.CheckCommandArgs(), "\n") + "\n"; string(out) != want {
 		t.Errorf("got %q\nwant %q", out, want)
 	}
 }

@@ -86,7 +86,7 @@ func describeMatch(reasons []authz.Reason) string {
 	parts := make([]string, 0, len(reasons))
 	for i := range reasons {
 		r := &reasons[i]
-		name, got, wanted := reasonParts(r)
+		name, got, wanted := reasonNameAndValues(r)
 		switch {
 		case got == UnknownValue:
 			parts = append(parts, name+" is "+got+" and could be "+wanted)
@@ -114,25 +114,25 @@ func describeMismatch(reasons []authz.Reason) string {
 				describeMismatch(least)+" (the rule's other from and to entries did not match either)")
 			continue
 		}
-		name, got, wanted := reasonParts(r)
+		name, got, wanted := reasonNameAndValues(r)
 		parts = append(parts, name+" is "+got+", expected "+wanted)
 	}
 	return joinReasons(parts)
 }
 
 // maxReasons is the maximum number of reasons listed in an explanation.
-const maxReasons = 4
+const maxListedReasons = 4
 
 func joinReasons(parts []string) string {
-	if more := len(parts) - maxReasons; more > 0 {
-		parts = append(parts[:maxReasons:maxReasons], fmt.Sprintf("and %d more", more))
+	if more := len(parts) - maxListedReasons; more > 0 {
+		parts = append(parts[:maxListedReasons:maxListedReasons], fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(parts, "; ")
 }
 
 // reasonParts returns the attribute name, actual value and expected value of r
 // in policy terms. The values of sensitive headers are redacted.
-func reasonParts(r *authz.Reason) (name, got, wanted string) {
+func reasonNameAndValues(r *authz.Reason) (name, got, wanted string) {
 	name = AttributeName(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {
 		if r.Got == "absent" {

@@ -14,12 +14,12 @@ func BenchmarkSuggest(b *testing.B) {
 	log := strings.Repeat(benchmarkLogLine, 1000)
 	b.SetBytes(int64(len(log)))
 	for b.Loop() {
-		r, err := traffic.NewReader(traffic.Options{})
+		r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
 		if err != nil {
 			b.Fatal(err)
 		}
 		var s traffic.PolicyGenerator
-		if err := r.Read("log", strings.NewReader(log), s.Add); err != nil || r.Stats.Entries != 1000 {
+		if err := r.Read("log", strings.NewReader(log), s.Add); err != nil || r.Stats.EntryCount != 1000 {
 			b.Fatal(err, r.Stats)
 		}
 	}

@@ -18,23 +18,23 @@ const maxTrackedServices = 100_000
 // learns this mapping from requests whose host names the Service that they were
 // routed to. Until it has seen such a request, it uses the host if that is a
 // Service name.
-func (r *Reader) restoreCalledService(e *Entry) {
+func (r *LogReader) restoreCalledService(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
-	case !e.DestinationIP.IsValid() || e.Service != "" && !e.loggedAtWaypoint:
-	case e.Service == "":
-		e.Service = known // empty for a pod's address
-	case qualifyServiceHost(e.Host, e.Service) == e.Service:
+	case !e.DestinationIP.IsValid() || e.ServiceHost != "" && !e.loggedAtWaypoint:
+	case e.ServiceHost == "":
+		e.ServiceHost = known // empty for a pod's address
+	case qualifyServiceHost(e.Host, e.ServiceHost) == e.ServiceHost:
 		if len(r.servicesByIP) < maxTrackedServices {
-			r.servicesByIP[e.DestinationIP] = e.Service
+			r.servicesByIP[e.DestinationIP] = e.ServiceHost
 		}
 	default:
 		if known == "" {
-			known = qualifyServiceHost(e.Host, e.Service)
+			known = qualifyServiceHost(e.Host, e.ServiceHost)
 		}
-		if known != "" && known != e.Service {
+		if known != "" && known != e.ServiceHost {
 			r.Stats.ReroutedRequests++
-			e.Service, e.Port = known, e.dialedPort
+			e.ServiceHost, e.Port = known, e.dialedPort
 		}
 	}
 }
@@ -43,12 +43,12 @@ func (r *Reader) restoreCalledService(e *Entry) {
 // for a client in the namespace of the Service near. The host can be cart,
 // cart.shop, cart.shop.svc or the full name. The result is "" for any other
 // host.
-func qualifyServiceHost(host, near string) string {
+func qualifyServiceHost(host, nearbyService string) string {
 	host = strings.ToLower(host)
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
-	of := strings.SplitN(near, ".", 3) // name, namespace, svc.cluster.local
+	of := strings.SplitN(nearbyService, ".", 3) // name, namespace, svc.cluster.local
 	if len(of) != 3 || !strings.HasPrefix(of[2], "svc") {
 		return ""
 	}

@@ -18,9 +18,9 @@ import (
 // have user-defined names. Either one column holds the whole log line, with its
 // quotes doubled, or each field has a separate column.
 type csvParser struct {
-	reader    *Reader
-	separator rune
-	columns   []string // from the header row; nil until seen
+	reader      *LogReader
+	separator   rune
+	columnNames []string // from the header row; nil until seen
 }
 
 // csvSeparators lists the column separators that programs use in different
@@ -29,30 +29,30 @@ var csvSeparators = []rune{',', ';', '\t'}
 
 // detectCSV returns a parser if a file that begins with start is CSV, and nil
 // otherwise.
-func (r *Reader) detectCSV(start []byte) *csvParser {
-	if end := bytes.LastIndexByte(start, '\n'); end > 0 && len(start) >= sniffSize/2 {
+func (r *LogReader) detectCSV(start []byte) *csvParser {
+	if end := bytes.LastIndexByte(start, '\n'); end > 0 && len(start) >= formatDetectionBytes/2 {
 		start = start[:end+1]
 	}
 	plain := false // some line parses as an entry by itself
 	for line := range bytes.SplitSeq(start[:min(len(start), 4096)], []byte("\n")) {
-		plain = plain || r.scratchCopy().readEntries(string(line), 0, func(*Entry) {}) > 0
+		plain = plain || r.cloneForTrialParse().readEntries(string(line), 0, func(*LogEntry) {}) > 0
 	}
 	quiet := rune(0)
 	for _, comma := range csvSeparators {
-		t := &csvParser{reader: r.scratchCopy(), separator: comma}
+		t := &csvParser{reader: r.cloneForTrialParse(), separator: comma}
 		rows := t.newRowReader(bytes.NewReader(start))
-		for i := 0; !plain || i < 3 || t.columns != nil; i++ {
+		for i := 0; !plain || i < 3 || t.columnNames != nil; i++ {
 			row, err := rows.Read()
 			// The sniffed bytes may end in the middle of a row.
 			if errors.Is(err, io.EOF) || err != nil && rows.InputOffset() >= int64(len(start)) {
-				if quiet == 0 && !plain && len(t.columns) > 1 && len(start) >= sniffSize/2 {
+				if quiet == 0 && !plain && len(t.columnNames) > 1 && len(start) >= formatDetectionBytes/2 {
 					quiet = comma
 				}
 			}
 			if err != nil {
 				break // plain log lines have invalid CSV quoting
 			}
-			if t.readRow(row, func(*Entry) {}) > 0 && (!plain || len(t.columns) > 0) {
+			if t.readRow(row, func(*LogEntry) {}) > 0 && (!plain || len(t.columnNames) > 0) {
 				return &csvParser{reader: r, separator: comma}
 			}
 		}
@@ -66,10 +66,10 @@ func (r *Reader) detectCSV(start []byte) *csvParser {
 
 // scratchCopy returns a Reader with the same settings for trial parsing. Using
 // it does not affect r's statistics.
-func (r *Reader) scratchCopy() *Reader {
+func (r *LogReader) cloneForTrialParse() *LogReader {
 	names := *r.jsonFields
-	names.usedNames = map[string]string{}
-	return &Reader{formats: r.formats, jsonFields: &names, servicesByIP: map[netip.Addr]string{}}
+	names.fieldNamesByUsedKey = map[string]string{}
+	return &LogReader{formats: r.formats, jsonFields: &names, servicesByIP: map[netip.Addr]string{}}
 }
 
 func (t *csvParser) newRowReader(from io.Reader) *csv.Reader {
@@ -81,11 +81,11 @@ func (t *csvParser) newRowReader(from io.Reader) *csv.Reader {
 	return rows
 }
 
-func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) error {
+func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry)) error {
 	bounded := &rowLimitReader{src: from}
 	rows := t.newRowReader(bounded)
 	for {
-		bounded.remaining = maxLineBytes + 2*sniffSize
+		bounded.remainingBytes = maxLineBytes + 2*formatDetectionBytes
 		row, err := rows.Read()
 		if errors.Is(err, io.EOF) {
 			t.reader.recordJSONFieldNames()
@@ -105,12 +105,12 @@ func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) err
 		if err != nil {
 			return fmt.Errorf("%s: after line %d: %w", name, line, err)
 		}
-		before := t.columns != nil
+		before := t.columnNames != nil
 		switch whole := strings.Join(row, string(t.separator)); {
-		case t.readRow(row, each) > 0:
-		case !before && !requestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
+		case t.readRow(row, onEntry) > 0:
+		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
 			// A title or a header row.
-			isProxyLogLine(row[indexesByLength(row)[0]]), slices.Equal(row, t.columns):
+			isProxyLogLine(row[columnIndexesLongestFirst(row)[0]]), slices.Equal(row, t.columnNames):
 			t.reader.countProxyLogLine()
 		default:
 			t.reader.countUnparsedLine(whole)
@@ -120,10 +120,10 @@ func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) err
 
 // readLineFromColumns looks for a whole log line in the columns of row, longest
 // first, and calls each for its entries.
-func (r *Reader) readLineFromColumns(row []string, depth int, each func(*Entry)) int {
-	for _, i := range indexesByLength(row) {
+func (r *LogReader) readLineFromColumns(row []string, depth int, onEntry func(*LogEntry)) int {
+	for _, i := range columnIndexesLongestFirst(row) {
 		if strings.ContainsAny(row[i], " {/") {
-			if n := r.readEntries(row[i], depth, each); n > 0 {
+			if n := r.readEntries(row[i], depth, onEntry); n > 0 {
 				return n
 			}
 		}
@@ -133,7 +133,7 @@ func (r *Reader) readLineFromColumns(row []string, depth int, each func(*Entry))
 
 // readRow calls each for the entry in row, which is either a log line in one
 // column or is spread over the columns. It returns the number of entries.
-func (t *csvParser) readRow(row []string, each func(*Entry)) int {
+func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 	for i, cell := range row {
 		row[i] = strings.TrimSpace(cell)
 		// Datadog writes strings as JSON.
@@ -141,22 +141,22 @@ func (t *csvParser) readRow(row []string, each func(*Entry)) int {
 			row[i] = text
 		}
 	}
-	if n := t.reader.readLineFromColumns(row, 0, each); n > 0 {
+	if n := t.reader.readLineFromColumns(row, 0, onEntry); n > 0 {
 		return n
 	}
-	if t.columns == nil {
+	if t.columnNames == nil {
 		if t.isHeader(row) {
-			t.columns = slices.Clone(row)
+			t.columnNames = slices.Clone(row)
 		}
 		return 0
 	}
 	object := map[string]any{}
 	for i, value := range row {
-		if i < len(t.columns) {
-			setNested(object, splitColumnName(t.columns[i]), value)
+		if i < len(t.columnNames) {
+			setNestedValue(object, splitColumnName(t.columnNames[i]), value)
 		}
 	}
-	return t.reader.readJSONValue(object, 0, each)
+	return t.reader.readJSONValue(object, 0, onEntry)
 }
 
 // isHeader reports whether row is a header row, that is, whether it names a
@@ -180,7 +180,7 @@ func splitColumnName(column string) []string {
 }
 
 // setNested stores value in object under the nested keys in path.
-func setNested(object map[string]any, path []string, value string) {
+func setNestedValue(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)
 		if !ok {
@@ -194,7 +194,7 @@ func setNested(object map[string]any, path []string, value string) {
 
 // indexesByLength returns the indexes of row, ordered from the longest string
 // to the shortest.
-func indexesByLength(row []string) []int {
+func columnIndexesLongestFirst(row []string) []int {
 	out := make([]int, len(row))
 	for i := range out {
 		out[i] = i
@@ -207,15 +207,15 @@ func indexesByLength(row []string) []int {
 // Without a limit, an unclosed quote would load the rest of the file into
 // memory.
 type rowLimitReader struct {
-	src       io.Reader
-	remaining int
+	src            io.Reader
+	remainingBytes int
 }
 
 func (b *rowLimitReader) Read(p []byte) (int, error) {
-	if b.remaining <= 0 {
+	if b.remainingBytes <= 0 {
 		return 0, fmt.Errorf("a row exceeds %d KiB; check for an unclosed quote", maxLineBytes>>10)
 	}
-	n, err := b.src.Read(p[:min(len(p), b.remaining)])
-	b.remaining -= n
+	n, err := b.src.Read(p[:min(len(p), b.remainingBytes)])
+	b.remainingBytes -= n
 	return n, err
 }

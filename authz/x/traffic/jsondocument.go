@@ -19,7 +19,7 @@ func isJSONDocument(start []byte) bool {
 	first, _, more := bytes.Cut(start, []byte("\n"))
 	first = bytes.TrimSpace(first)
 	return more && (bytes.HasSuffix(first, []byte("{")) || bytes.HasSuffix(first, []byte("["))) ||
-		!more && len(start) > sniffSize/2
+		!more && len(start) > formatDetectionBytes/2
 }
 
 // A jsonLinesReader converts a JSON document to JSON Lines. It emits one line
@@ -33,14 +33,14 @@ type jsonLinesReader struct {
 
 func (c *jsonLinesReader) Read(p []byte) (int, error) {
 	for c.buffered.Len() == 0 {
-		if err := c.next(); err != nil {
+		if err := c.bufferNextLine(); err != nil {
 			return 0, err
 		}
 	}
 	return c.buffered.Read(p)
 }
 
-func (c *jsonLinesReader) next() error {
+func (c *jsonLinesReader) bufferNextLine() error {
 	if c.inArray && !c.decoder.More() {
 		c.inArray = false
 		_, err := c.decoder.Token() // the closing bracket

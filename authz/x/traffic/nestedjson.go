@@ -41,46 +41,46 @@ func findObjectStart(text string) int {
 // of either. Log services return such lists: the events of `aws logs
 // filter-log-events`, Elasticsearch hits, Splunk results, and Loki values, in
 // which each line follows its timestamp.
-func (r *Reader) readJSONValue(v any, depth int, each func(*Entry)) (n int) {
+func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
 	}
 	switch v := v.(type) {
 	case map[string]any:
 		if isCallsLine(v) {
-			return r.readCallsLine(v, each)
+			return r.readCallsLine(v, onEntry)
 		}
 		if fields := findZtunnelObject(v, 0); fields != nil {
-			return r.readZtunnelConnection(fields, each)
+			return r.readZtunnelConnection(fields, onEntry)
 		}
 		// Prefer the raw line, because Splunk mixes the extracted fields with
 		// its own, such as the source host.
 		if raw := splunkRawLine(v); raw != "" {
-			if n = r.readEntries(raw, depth+1, each); n > 0 {
+			if n = r.readEntries(raw, depth+1, onEntry); n > 0 {
 				return n
 			}
 		}
-		var e Entry
+		var e LogEntry
 		ok, within := r.jsonFields.parseObject(v, &e)
 		if ok {
-			return r.emitEntry(&e, each)
+			return r.emitEntry(&e, onEntry)
 		}
 		if within != "" {
-			if n = r.readEntries(within, depth+1, each); n > 0 {
+			if n = r.readEntries(within, depth+1, onEntry); n > 0 {
 				return n
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			switch inner := v[key].(type) {
 			case []any, map[string]any:
-				n += r.readNestedLists(inner, depth+1, each)
+				n += r.readNestedLists(inner, depth+1, onEntry)
 			}
 		}
 		if n == 0 {
-			n = r.readNestedObject(v, depth+1, each)
+			n = r.readNestedObject(v, depth+1, onEntry)
 		}
 	case []any:
-		n = r.readNestedLists(v, depth, each)
+		n = r.readNestedLists(v, depth, onEntry)
 	}
 	return n
 }
@@ -97,17 +97,17 @@ func splunkRawLine(v map[string]any) string {
 
 // readNestedObject looks for a request that a collector has stored under a
 // custom key of v, such as log_processed, and passes it to each.
-func (r *Reader) readNestedObject(v map[string]any, depth int, each func(*Entry)) int {
+func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*LogEntry)) int {
 	for _, key := range slices.Sorted(maps.Keys(v)) {
 		inner, ok := v[key].(map[string]any)
 		if !ok || depth > maxNestingDepth {
 			continue
 		}
-		var e Entry
+		var e LogEntry
 		if ok, _ := r.jsonFields.parseObject(inner, &e); ok && e.KnownFields&(Method|Path) == Method|Path {
-			return r.emitEntry(&e, each)
+			return r.emitEntry(&e, onEntry)
 		}
-		if n := r.readNestedObject(inner, depth+1, each); n > 0 {
+		if n := r.readNestedObject(inner, depth+1, onEntry); n > 0 {
 			return n
 		}
 	}
@@ -117,7 +117,7 @@ func (r *Reader) readNestedObject(v map[string]any, depth int, each func(*Entry)
 // readNestedLists calls each for the log entries in all lists within v, at any
 // depth. Objects outside of lists are not treated as entries, because they
 // describe the log service's response.
-func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
+func (r *LogReader) readNestedLists(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
 	}
@@ -126,16 +126,16 @@ func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			switch v[key].(type) {
 			case []any, map[string]any:
-				n += r.readNestedLists(v[key], depth+1, each)
+				n += r.readNestedLists(v[key], depth+1, onEntry)
 			}
 		}
 	case []any:
-		if row := cellsToObject(v); row != nil {
-			return r.readJSONValue(row, depth+1, each)
+		if row := nameValueListToObject(v); row != nil {
+			return r.readJSONValue(row, depth+1, onEntry)
 		}
 		var missed []any
 		for _, one := range v {
-			found := r.readListElement(one, depth+1, each)
+			found := r.readListElement(one, depth+1, onEntry)
 			if n += found; found == 0 {
 				missed = append(missed, one)
 			}
@@ -152,14 +152,14 @@ func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
 // readListElement calls each for the log entries in one list element. The
 // element can be a line, an object, or a row that contains a line, such as
 // Loki's pair of timestamp and line.
-func (r *Reader) readListElement(v any, depth int, each func(*Entry)) int {
+func (r *LogReader) readListElement(v any, depth int, onEntry func(*LogEntry)) int {
 	if line, ok := v.(string); ok {
-		return r.readEntries(line, depth, each)
+		return r.readEntries(line, depth, onEntry)
 	}
 	if row := stringElements(v); len(row) > 0 {
-		return r.readLineFromColumns(row, depth, each)
+		return r.readLineFromColumns(row, depth, onEntry)
 	}
-	return r.readJSONValue(v, depth, each)
+	return r.readJSONValue(v, depth, onEntry)
 }
 
 // stringElements returns the strings in the list v, or nil if v is not a list.
@@ -176,7 +176,7 @@ func stringElements(v any) []string {
 
 // countUnparsedElement updates the statistics for v, an element of a list of
 // log entries that is not itself an entry.
-func (r *Reader) countUnparsedElement(v any) {
+func (r *LogReader) countUnparsedElement(v any) {
 	object, _ := v.(map[string]any)
 	if lines, ok := object["values"].([]any); ok { // a Loki stream
 		for _, one := range lines {
@@ -186,24 +186,24 @@ func (r *Reader) countUnparsedElement(v any) {
 	}
 	line, isText := v.(string)
 	if row := stringElements(v); len(row) > 0 {
-		line, isText = row[indexesByLength(row)[0]], true
+		line, isText = row[columnIndexesLongestFirst(row)[0]], true
 	}
 	if isText {
-		r.countNonEntry(line)
+		r.countNonEntryLine(line)
 		return
 	}
 	whole, _ := json.Marshal(v) //nolint:errcheck // v was decoded from JSON
-	if _, line = r.jsonFields.parseObject(object, new(Entry)); !strings.Contains(line, " ") ||
+	if _, line = r.jsonFields.parseObject(object, new(LogEntry)); !strings.Contains(line, " ") ||
 		isProxyLogLine(string(whole)) {
 		line = string(whole)
 	}
-	r.countNonEntry(line)
+	r.countNonEntryLine(line)
 }
 
 // cellsToObject converts a list of name and value cells to an object. `aws logs
 // get-query-results` writes rows in this form, and OpenTelemetry uses it for
 // the attributes of a record. The result is nil for any other list.
-func cellsToObject(list []any) map[string]any {
+func nameValueListToObject(list []any) map[string]any {
 	out := map[string]any{}
 	for _, one := range list {
 		cell, ok := one.(map[string]any)

@@ -20,7 +20,7 @@ func normalizePath(path string) (string, bool) {
 
 // wildcardIDs replaces each segment of path that looks like an identifier, such
 // as a number, UUID, hash or date, with a wildcard.
-func wildcardIDs(path string) string {
+func replaceIDsWithWildcards(path string) string {
 	segments := strings.Split(path, "/")
 	changed := false
 	for i, s := range segments {
@@ -38,7 +38,7 @@ func wildcardIDs(path string) string {
 // policies, in which a wildcard allows any other value of the segment. It does
 // not replace page names, or the only segment of a path, because /{*} would
 // allow every top-level page of the server.
-func wildcardIDsForPolicy(path string) string {
+func replaceIDsForPolicy(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
 		if isIDSegment(s) && !isPageSegment(s) && !isSingleSegment(segments) {
@@ -57,14 +57,14 @@ func isSingleSegment(segments []string) bool {
 // pageExtensions lists the file extensions of scripts, configuration files and
 // backups. Each such file is a distinct page, and scanners request hundreds of
 // them.
-const pageExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig " +
+const pageFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
 // isPageSegment reports whether the path segment s names a specific file and so
 // is never a resource identifier, even if it contains digits.
 func isPageSegment(s string) bool {
 	dot := strings.LastIndexByte(s, '.')
-	return dot >= 0 && (s[0] == '.' || strings.Contains(pageExtensions, " "+strings.ToLower(s[dot+1:])+" "))
+	return dot >= 0 && (s[0] == '.' || strings.Contains(pageFileExtensions, " "+strings.ToLower(s[dot+1:])+" "))
 }
 
 // isIDSegment reports whether the path segment s is an identifier and not a

@@ -11,22 +11,22 @@ import (
 
 // Values that no policy is likely to contain.
 const (
-	unrelatedName    = "elsewhere"
-	unrelatedAccount = "somebody"
-	unrelatedValue   = "other"
+	unrelatedName           = "elsewhere"
+	unrelatedServiceAccount = "somebody"
+	unrelatedValue          = "other"
 )
 
 // candidateValues returns the values to try for dimension d, derived from the
 // constants in the given constraints, with the simplest first. Constraints on
 // other dimensions are ignored.
-func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string, issuers []string) []candidate {
+func candidateValues(d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string) []candidateValue {
 	var own []dnf.Constraint
-	for _, t := range tests {
-		if t.Dimension == d {
+	for _, t := range constraints {
+		if t.Attribute == d {
 			own = append(own, t)
 		}
 	}
-	var out []candidate
+	var out []candidateValue
 	switch d.Kind {
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
@@ -39,7 +39,7 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 		out = patternCandidates(own, pathVariants)
 		out = append(out, stringCandidates("/", "/"+unrelatedName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidate) bool { return !strings.HasPrefix(v.text, "/") })
+		out = slices.DeleteFunc(out, func(v candidateValue) bool { return !strings.HasPrefix(v.text, "/") })
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -52,24 +52,24 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") {
 				v.text = strings.Trim(v.text, "[]")
 			}
-			out = append(out, v, candidate{structured: []any{v.text}},
-				candidate{structured: []any{unrelatedValue, v.text}})
+			out = append(out, v, candidateValue{structuredValue: []any{v.text}},
+				candidateValue{structuredValue: []any{unrelatedValue, v.text}})
 		}
-		out = append(out, candidate{text: unrelatedValue}, candidate{absent: true})
+		out = append(out, candidateValue{text: unrelatedValue}, candidateValue{absent: true})
 	default:
-		out = append(patternCandidates(own, nil), candidate{text: unrelatedValue}, candidate{absent: true})
+		out = append(patternCandidates(own, nil), candidateValue{text: unrelatedValue}, candidateValue{absent: true})
 	}
 	return dedupeCandidates(out)
 }
 
 // constraintValues returns all values of the given constraints, with the
 // positive values first.
-func constraintValues(tests []dnf.Constraint) []string {
+func constraintValues(constraints []dnf.Constraint) []string {
 	var out []string
-	for _, t := range tests {
+	for _, t := range constraints {
 		out = append(out, t.Values...)
 	}
-	for _, t := range tests {
+	for _, t := range constraints {
 		out = append(out, t.NotValues...)
 	}
 	return out
@@ -78,8 +78,8 @@ func constraintValues(tests []dnf.Constraint) []string {
 // patternCandidates returns strings that match the patterns in the given
 // constraints, followed by strings that narrowly miss them. If forms is
 // non-nil, it supplies further variants that are specific to the attribute.
-func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []candidate {
-	all := constraintValues(tests)
+func patternCandidates(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
+	all := constraintValues(constraints)
 	var plain, edges []string
 	for _, c := range all {
 		plain = append(plain, matchingStrings(c)...)
@@ -93,9 +93,9 @@ func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []ca
 		}
 	}
 	for _, p := range plain {
-		edges = append(edges, nearMisses(p)...)
-		if forms != nil {
-			edges = append(edges, forms(p)...)
+		edges = append(edges, nearMissStrings(p)...)
+		if extraVariants != nil {
+			edges = append(edges, extraVariants(p)...)
 		}
 	}
 	return stringCandidates(append(plain, edges...)...)
@@ -103,7 +103,7 @@ func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []ca
 
 // maxAffixes limits the number of prefixes and of suffixes that are combined
 // with each other.
-const maxAffixes = 20
+const maxPrefixesAndSuffixes = 20
 
 // prefixesAndSuffixes returns the literal parts of the prefix patterns and of
 // the suffix patterns among constants.
@@ -111,9 +111,9 @@ func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
 		switch {
 		case c == "*":
-		case strings.HasSuffix(c, "*") && len(prefixes) < maxAffixes:
+		case strings.HasSuffix(c, "*") && len(prefixes) < maxPrefixesAndSuffixes:
 			prefixes = append(prefixes, c[:len(c)-1])
-		case strings.HasPrefix(c, "*") && len(suffixes) < maxAffixes:
+		case strings.HasPrefix(c, "*") && len(suffixes) < maxPrefixesAndSuffixes:
 			suffixes = append(suffixes, c[1:])
 		}
 	}
@@ -143,7 +143,7 @@ func matchingStrings(c string) []string {
 
 // nearMisses returns variants of s with one character added or removed at
 // either end, and with different case.
-func nearMisses(s string) []string {
+func nearMissStrings(s string) []string {
 	if s == "" {
 		return nil
 	}
@@ -185,9 +185,9 @@ func pathVariants(p string) []string {
 
 func upperHex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func portCandidates(tests []dnf.Constraint) []candidate {
-	var out []candidate
-	for _, c := range constraintValues(tests) {
+func portCandidates(constraints []dnf.Constraint) []candidateValue {
+	var out []candidateValue
+	for _, c := range constraintValues(constraints) {
 		n, err := strconv.Atoi(c)
 		if err != nil {
 			continue
@@ -204,14 +204,14 @@ func portCandidates(tests []dnf.Constraint) []candidate {
 
 // addressCandidates returns the first and last address of each range in the
 // given constraints, and the adjacent addresses outside the range.
-func addressCandidates(tests []dnf.Constraint) []candidate {
-	var out []candidate
+func addressCandidates(constraints []dnf.Constraint) []candidateValue {
+	var out []candidateValue
 	add := func(a netip.Addr) {
 		if a.IsValid() {
 			out = append(out, stringCandidates(a.String())...)
 		}
 	}
-	for _, c := range constraintValues(tests) {
+	for _, c := range constraintValues(constraints) {
 		p, err := netip.ParsePrefix(c)
 		if err != nil {
 			a, err := netip.ParseAddr(c)
@@ -221,7 +221,7 @@ func addressCandidates(tests []dnf.Constraint) []candidate {
 			p = netip.PrefixFrom(a, a.BitLen())
 		}
 		first := p.Masked().Addr()
-		last := lastAddr(p)
+		last := lastAddrInPrefix(p)
 		add(first)
 		add(last)
 		add(first.Prev())
@@ -232,7 +232,7 @@ func addressCandidates(tests []dnf.Constraint) []candidate {
 	return append(out, stringCandidates("203.0.113.7", "2001:db8:ffff::7")...)
 }
 
-func lastAddr(p netip.Prefix) netip.Addr {
+func lastAddrInPrefix(p netip.Prefix) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 0x80 >> (i % 8)

@@ -12,7 +12,7 @@ import (
 // combination is needed because a DENY rule only has a visible effect on
 // requests that are otherwise allowed. All pairs are combined later, without
 // boundary values.
-const maxContexts = 8
+const maxAllowCombinations = 8
 
 // maxMatchChecks limits the number of times that a request is matched against
 // an alternative, so that a search over thousands of alternatives finishes
@@ -20,21 +20,21 @@ const maxContexts = 8
 const maxMatchChecks = 1_500_000
 
 // pairCost is the cost of combining two alternatives, measured in match checks.
-const pairCost = 10
+const matchChecksPerPair = 10
 
 // generate generates the requests, starting with the most important ones.
-func (s *search) generate() {
-	s.addQuery(s.defaults)
-	contexts := make([][]query.Query, len(s.alternatives))
+func (s *querySearch) generateQueries() {
+	s.addQuery(s.defaultQuery)
+	baseQueries := make([][]query.Query, len(s.alternatives))
 	for i, p := range s.alternatives {
 		base, ok := s.queryMatchingAll(p)
-		if !ok || !s.matches(p.matcher, &base) {
+		if !ok || !s.queryMatches(p.matcher, &base) {
 			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, p.Location())
 			continue
 		}
-		contexts[i] = s.contextQueries(p, base)
+		baseQueries[i] = s.baseQueriesFor(p, base)
 		matched := false
-		for _, q := range contexts[i] {
+		for _, q := range baseQueries[i] {
 			matched = s.addQuery(q) || matched
 		}
 		if matched {
@@ -43,35 +43,35 @@ func (s *search) generate() {
 	}
 	// Use each constant once before trying variants of any of them.
 	for i, p := range s.alternatives {
-		for _, x := range p.matchersByDimension {
-			if len(contexts[i]) > 0 {
-				s.addVariations(contexts[i][:1], x.dimension, x.accepted[:min(len(x.accepted), x.constantCount)])
+		for _, x := range p.attributeMatchers {
+			if len(baseQueries[i]) > 0 {
+				s.addQueryVariations(baseQueries[i][:1], x.attribute, x.acceptedValues[:min(len(x.acceptedValues), x.positiveValueCount)])
 			}
 		}
 	}
 	for i, p := range s.alternatives {
-		s.isolateClauses(p, contexts[i])
+		s.addClauseFailureQueries(p, baseQueries[i])
 	}
 	for i, p := range s.alternatives {
-		for _, x := range p.matchersByDimension {
-			s.addVariations(contexts[i], x.dimension, x.candidates)
+		for _, x := range p.attributeMatchers {
+			s.addQueryVariations(baseQueries[i], x.attribute, x.candidateValues)
 		}
 	}
-	s.addPairQueries()
-	s.addForeignConstants(contexts)
+	s.addAlternativePairQueries()
+	s.addCrossRuleQueries(baseQueries)
 }
 
 // queryMatchingAll returns a query that matches all of parts. It returns false
 // if it cannot find one.
-func (s *search) queryMatchingAll(parts ...*compiledAlternative) (query.Query, bool) {
-	q := s.defaults
+func (s *querySearch) queryMatchingAll(parts ...*compiledAlternative) (query.Query, bool) {
+	q := s.defaultQuery
 	for _, p := range parts {
-		for _, x := range p.matchersByDimension {
-			good := s.commonValues(x.dimension, parts)
+		for _, x := range p.attributeMatchers {
+			good := s.valuesAcceptedByAll(x.attribute, parts)
 			if len(good) == 0 {
 				return q, false
 			}
-			setDimension(&q, x.dimension, good[0])
+			setQueryAttribute(&q, x.attribute, good[0])
 		}
 	}
 	return q, true
@@ -79,17 +79,17 @@ func (s *search) queryMatchingAll(parts ...*compiledAlternative) (query.Query, b
 
 // commonValues returns the candidate values of dimension d that all of parts
 // accept. It also returns nil if none of parts constrains d.
-func (s *search) commonValues(d dnf.Dimension, parts []*compiledAlternative) []candidate {
-	var out []candidate
+func (s *querySearch) valuesAcceptedByAll(d dnf.RequestAttribute, parts []*compiledAlternative) []candidateValue {
+	var out []candidateValue
 	for i, p := range parts {
-		x := p.matcherFor(d)
+		x := p.matcherForAttribute(d)
 		if x == nil {
 			continue
 		}
-		for _, v := range x.accepted {
+		for _, v := range x.acceptedValues {
 			ok := true
 			for j, other := range parts {
-				if y := other.matcherFor(d); j != i && y != nil && !s.accepts(y, v) {
+				if y := other.matcherForAttribute(d); j != i && y != nil && !s.acceptsCandidate(y, v) {
 					ok = false
 				}
 			}
@@ -108,7 +108,7 @@ func (s *search) commonValues(d dnf.Dimension, parts []*compiledAlternative) []c
 // alternative matches and one that no alternative of another action matches, if
 // these can be found. For other actions, it has queries that an ALLOW
 // alternative matches as well.
-func (s *search) contextQueries(p *compiledAlternative, base query.Query) []query.Query {
+func (s *querySearch) baseQueriesFor(p *compiledAlternative, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
 		if ok {
@@ -122,7 +122,7 @@ func (s *search) contextQueries(p *compiledAlternative, base query.Query) []quer
 	}
 	add(s.avoidMatches(base, []*compiledAlternative{p}, func(o *compiledAlternative) bool { return !o.isAllow() }))
 	for _, o := range s.alternatives {
-		if !o.isAllow() || len(out) > maxContexts {
+		if !o.isAllow() || len(out) > maxAllowCombinations {
 			continue
 		}
 		if both, ok := s.queryMatchingAll(p, o); ok {
@@ -142,19 +142,19 @@ func (p *compiledAlternative) isAllow() bool {
 // avoidMatches modifies q so that it matches no alternative for which against
 // returns true, while it still matches those in keep. Each change can make
 // another alternative match, so it stops after a few rounds and returns false.
-func (s *search) avoidMatches(
-	q query.Query, keep []*compiledAlternative, against func(*compiledAlternative) bool,
+func (s *querySearch) avoidMatches(
+	q query.Query, keep []*compiledAlternative, shouldAvoid func(*compiledAlternative) bool,
 ) (query.Query, bool) {
 	for range 3 {
 		clear := true
-		r, err := q.Request(s.options.PathOptions)
+		r, err := q.ToAuthzRequest(s.options.PathOptions)
 		for _, o := range s.alternatives {
-			if err != nil || isOneOf(o, keep) || !against(o) || !s.chargeMatchCheck() || !o.matcher.Match(r) {
+			if err != nil || isAlternativeIn(o, keep) || !shouldAvoid(o) || !s.countMatchCheck() || !o.matcher.Match(r) {
 				continue
 			}
 			clear = false
-			s.breakMatch(&q, o, keep)
-			r, err = q.Request(s.options.PathOptions)
+			s.mutateToAvoidMatch(&q, o, keep)
+			r, err = q.ToAuthzRequest(s.options.PathOptions)
 		}
 		if clear {
 			return q, true
@@ -165,7 +165,7 @@ func (s *search) avoidMatches(
 
 // chargeMatchCheck counts one match check. It returns false if the limit
 // maxMatchChecks has been reached.
-func (s *search) chargeMatchCheck() bool {
+func (s *querySearch) countMatchCheck() bool {
 	if s.matchCheckCount >= maxMatchChecks {
 		s.result.Coverage.Truncated = true
 		return false
@@ -177,34 +177,34 @@ func (s *search) chargeMatchCheck() bool {
 // breakMatch changes one dimension of q so that q no longer matches o but still
 // matches the alternatives in keep. It does nothing if no single change
 // achieves that.
-func (s *search) breakMatch(q *query.Query, o *compiledAlternative, keep []*compiledAlternative) {
-	for _, x := range o.matchersByDimension {
-		values := s.commonValues(x.dimension, keep)
+func (s *querySearch) mutateToAvoidMatch(q *query.Query, o *compiledAlternative, keep []*compiledAlternative) {
+	for _, x := range o.attributeMatchers {
+		values := s.valuesAcceptedByAll(x.attribute, keep)
 		if values == nil {
-			if !isUnconstrained(x.dimension, keep) {
+			if !isDimensionUnconstrained(x.attribute, keep) {
 				continue
 			}
-			values = x.candidates
+			values = x.candidateValues
 		}
 		for _, v := range values {
-			if !s.accepts(x, v) {
-				setDimension(q, x.dimension, v)
+			if !s.acceptsCandidate(x, v) {
+				setQueryAttribute(q, x.attribute, v)
 				return
 			}
 		}
 	}
 }
 
-func isUnconstrained(d dnf.Dimension, keep []*compiledAlternative) bool {
+func isDimensionUnconstrained(d dnf.RequestAttribute, keep []*compiledAlternative) bool {
 	for _, p := range keep {
-		if p.matcherFor(d) != nil {
+		if p.matcherForAttribute(d) != nil {
 			return false
 		}
 	}
 	return true
 }
 
-func isOneOf(p *compiledAlternative, list []*compiledAlternative) bool {
+func isAlternativeIn(p *compiledAlternative, list []*compiledAlternative) bool {
 	for _, o := range list {
 		if o == p {
 			return true
@@ -215,15 +215,15 @@ func isOneOf(p *compiledAlternative, list []*compiledAlternative) bool {
 
 // isolateClauses adds, for each clause of p, variations of contexts with a
 // value that fails only that clause.
-func (s *search) isolateClauses(p *compiledAlternative, contexts []query.Query) {
-	if len(contexts) == 0 {
+func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQueries []query.Query) {
+	if len(baseQueries) == 0 {
 		return
 	}
-	for _, x := range p.matchersByDimension {
-		for i := range x.clauses {
-			for _, v := range x.candidates {
+	for _, x := range p.attributeMatchers {
+		for i := range x.clauseMatchers {
+			for _, v := range x.candidateValues {
 				if s.failsOnlyClause(x, i, v) {
-					s.addVariations(contexts, x.dimension, []candidate{v})
+					s.addQueryVariations(baseQueries, x.attribute, []candidateValue{v})
 					s.result.Coverage.Isolated++
 					break
 				}
@@ -232,9 +232,9 @@ func (s *search) isolateClauses(p *compiledAlternative, contexts []query.Query) 
 	}
 }
 
-func (s *search) failsOnlyClause(x *dimensionMatcher, clause int, v candidate) bool {
-	for i, m := range x.clauses {
-		if s.valueMatches(m, x.dimension, v) != (i != clause) {
+func (s *querySearch) failsOnlyClause(x *attributeMatcher, clause int, v candidateValue) bool {
+	for i, m := range x.clauseMatchers {
+		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
 		}
 	}
@@ -243,11 +243,11 @@ func (s *search) failsOnlyClause(x *dimensionMatcher, clause int, v candidate) b
 
 // addVariations adds a copy of each of queries for each of values, with
 // dimension d set to that value.
-func (s *search) addVariations(queries []query.Query, d dnf.Dimension, values []candidate) {
+func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAttribute, values []candidateValue) {
 	for _, q := range queries {
 		for _, v := range values {
 			next := q
-			setDimension(&next, d, v)
+			setQueryAttribute(&next, d, v)
 			if !s.addQuery(next) {
 				return
 			}
@@ -257,10 +257,10 @@ func (s *search) addVariations(queries []query.Query, d dnf.Dimension, values []
 
 // addPairQueries adds a query for every pair of alternatives that one request
 // can match.
-func (s *search) addPairQueries() {
+func (s *querySearch) addAlternativePairQueries() {
 	for i, p := range s.alternatives {
 		for _, o := range s.alternatives[:i] {
-			if s.matchCheckCount += pairCost; !s.chargeMatchCheck() {
+			if s.matchCheckCount += matchChecksPerPair; !s.countMatchCheck() {
 				return
 			}
 			both, ok := s.queryMatchingAll(p, o)
@@ -280,16 +280,16 @@ func (s *search) addPairQueries() {
 
 // addForeignConstants tries the constants of all alternatives in the first
 // context query of each alternative.
-func (s *search) addForeignConstants(contexts [][]query.Query) {
-	for _, d := range s.dimensions {
+func (s *querySearch) addCrossRuleQueries(baseQueries [][]query.Query) {
+	for _, d := range s.constrainedAttributes {
 		if len(s.result.Queries) >= s.options.Limit {
 			s.result.Coverage.Truncated = true
 			return
 		}
-		values := s.candidates(d, s.constraints[d])
-		for _, list := range contexts {
+		values := s.candidatesForDimension(d, s.constraints[d])
+		for _, list := range baseQueries {
 			if len(list) > 0 {
-				s.addVariations(list[:1], d, values)
+				s.addQueryVariations(list[:1], d, values)
 			}
 		}
 	}

@@ -8,28 +8,28 @@ import (
 )
 
 // An identity is a SPIFFE ID in Istio's format.
-type identity struct{ trustDomain, namespace, account string }
+type spiffeIdentity struct{ trustDomain, namespace, serviceAccount string }
 
-func (i identity) String() string {
-	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.account
+func (i spiffeIdentity) String() string {
+	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.serviceAccount
 }
 
 // maxIdentityParts limits the number of trust domains, namespaces and service
 // accounts that are combined with each other. Policies with more of them have
 // further alternatives, each of which is tried with its own constants.
-const maxIdentityParts = 6
+const maxIdentityPartValues = 6
 
 // identityCandidates returns the client identities to try: the principals in
 // the given constraints, near misses of them, and every combination of the
 // trust domains, namespaces and service accounts that the constraints contain.
-func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate {
+func identityCandidates(constraints []dnf.Constraint, trustDomain string) []candidateValue {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
-		if s != "" && !strings.Contains(s, "/") && len(*list) < maxIdentityParts && !slices.Contains(*list, s) {
+		if s != "" && !strings.Contains(s, "/") && len(*list) < maxIdentityPartValues && !slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
 	}
-	for _, c := range namedValues(tests) {
+	for _, c := range constraintNamesAndValues(constraints) {
 		switch c.name {
 		case "principals", "source.principal":
 			for _, p := range matchingPrincipals(c.value, trustDomain) {
@@ -37,7 +37,7 @@ func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate 
 				if id, ok := parseIdentity(p); ok {
 					add(&domains, id.trustDomain)
 					add(&namespaces, id.namespace)
-					add(&accounts, id.account)
+					add(&accounts, id.serviceAccount)
 				}
 			}
 		case "namespaces", "source.namespace":
@@ -59,12 +59,12 @@ func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate 
 	}
 	add(&domains, trustDomain)
 	namespaces = append(namespaces, unrelatedName)
-	accounts = append(accounts, unrelatedAccount)
+	accounts = append(accounts, unrelatedServiceAccount)
 	out := stringCandidates(exact...)
 	for _, d := range domains {
 		for _, n := range namespaces {
 			for _, a := range accounts {
-				out = append(out, stringCandidates(identity{d, n, a}.String())...)
+				out = append(out, stringCandidates(spiffeIdentity{d, n, a}.String())...)
 			}
 		}
 	}
@@ -73,27 +73,27 @@ func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate 
 			id.trustDomain = unrelatedValue + ".example"
 			out = append(out, stringCandidates(id.String())...)
 		}
-		out = append(out, stringCandidates(nearMisses(p)...)...)
+		out = append(out, stringCandidates(nearMissStrings(p)...)...)
 	}
 	for _, n := range namespaces {
-		out = append(out, stringCandidates(identity{trustDomain, n + "x", unrelatedAccount}.String(),
-			identity{trustDomain, "x" + n, unrelatedAccount}.String())...)
+		out = append(out, stringCandidates(spiffeIdentity{trustDomain, n + "x", unrelatedServiceAccount}.String(),
+			spiffeIdentity{trustDomain, "x" + n, unrelatedServiceAccount}.String())...)
 	}
 	out = append(out,
-		stringCandidates(identity{unrelatedValue + ".example", unrelatedName, unrelatedAccount}.String())...)
-	return append(out, candidate{absent: true}) // no identity
+		stringCandidates(spiffeIdentity{unrelatedValue + ".example", unrelatedName, unrelatedServiceAccount}.String())...)
+	return append(out, candidateValue{absent: true}) // no identity
 }
 
 // namedValues returns each value of the given constraints together with the
 // name of its constraint, with the positive values first.
-func namedValues(tests []dnf.Constraint) []struct{ name, value string } {
+func constraintNamesAndValues(constraints []dnf.Constraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
-	for _, t := range tests {
+	for _, t := range constraints {
 		for _, v := range t.Values {
 			out = append(out, struct{ name, value string }{t.Name, v})
 		}
 	}
-	for _, t := range tests {
+	for _, t := range constraints {
 		for _, v := range t.NotValues {
 			out = append(out, struct{ name, value string }{t.Name, v})
 		}
@@ -106,7 +106,7 @@ func namedValues(tests []dnf.Constraint) []struct{ name, value string } {
 func matchingPrincipals(c, trustDomain string) []string {
 	switch {
 	case c == "*":
-		return []string{identity{trustDomain, unrelatedName, unrelatedAccount}.String()}
+		return []string{spiffeIdentity{trustDomain, unrelatedName, unrelatedServiceAccount}.String()}
 	case strings.HasPrefix(c, "*"):
 		rest := strings.TrimPrefix(c[1:], "/")
 		for _, head := range []string{
@@ -121,9 +121,9 @@ func matchingPrincipals(c, trustDomain string) []string {
 	case strings.HasSuffix(c, "*"):
 		head := c[:len(c)-1]
 		for _, tail := range []string{
-			"", "x", "/sa/" + unrelatedAccount, "sa/" + unrelatedAccount, unrelatedAccount,
-			"/ns/" + unrelatedName + "/sa/" + unrelatedAccount, "ns/" + unrelatedName + "/sa/" + unrelatedAccount,
-			unrelatedName + "/sa/" + unrelatedAccount,
+			"", "x", "/sa/" + unrelatedServiceAccount, "sa/" + unrelatedServiceAccount, unrelatedServiceAccount,
+			"/ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount, "ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
+			unrelatedName + "/sa/" + unrelatedServiceAccount,
 		} {
 			if _, ok := parseIdentity(head + tail); ok {
 				return []string{head + tail}
@@ -134,29 +134,29 @@ func matchingPrincipals(c, trustDomain string) []string {
 	return []string{c}
 }
 
-func parseIdentity(s string) (identity, bool) {
+func parseIdentity(s string) (spiffeIdentity, bool) {
 	parts := strings.Split(s, "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" || slices.Contains(parts, "") {
-		return identity{}, false
+		return spiffeIdentity{}, false
 	}
-	return identity{parts[0], parts[2], parts[4]}, true
+	return spiffeIdentity{parts[0], parts[2], parts[4]}, true
 }
 
 // tokenCandidates returns the JWT issuer and subject pairs to try: those in the
 // given constraints, their combinations with each other and with unrelated
 // values, and the absence of a token.
-func tokenCandidates(tests []dnf.Constraint, known []string) []candidate {
+func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateValue {
 	issuers, subjects := slices.Clone(known), []string(nil)
-	var out []candidate
+	var out []candidateValue
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
-			if len(*list) < maxIdentityParts && !slices.Contains(*list, s) {
+			if len(*list) < maxIdentityPartValues && !slices.Contains(*list, s) {
 				*list = append(*list, s)
 			}
 		}
 	}
-	token := func(issuer, subject string) { out = append(out, candidate{token: tokenIdentity{issuer, subject}}) }
-	for _, c := range namedValues(tests) {
+	token := func(issuer, subject string) { out = append(out, candidateValue{token: tokenIdentity{issuer, subject}}) }
+	for _, c := range constraintNamesAndValues(constraints) {
 		switch {
 		case strings.HasPrefix(c.name, "request.auth.claims[iss"):
 			add(&issuers, matchingStrings(c.value)...)
@@ -180,11 +180,11 @@ func tokenCandidates(tests []dnf.Constraint, known []string) []candidate {
 		}
 	}
 	add(&issuers, "https://"+unrelatedValue+".example")
-	add(&subjects, unrelatedAccount)
+	add(&subjects, unrelatedServiceAccount)
 	for _, iss := range issuers {
 		for _, sub := range subjects {
 			token(iss, sub)
 		}
 	}
-	return append(out, candidate{absent: true})
+	return append(out, candidateValue{absent: true})
 }

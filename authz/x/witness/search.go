@@ -13,50 +13,50 @@ import (
 )
 
 // A search holds the state of one call to [Generate].
-type search struct {
+type querySearch struct {
 	options      Options
 	alternatives []*compiledAlternative
-	defaults     query.Query
+	defaultQuery query.Query
 	// dimensions lists the dimensions that any alternative constrains. The map
 	// constraints holds all constraints on each of them.
-	dimensions  []dnf.Dimension
-	constraints map[dnf.Dimension][]dnf.Constraint
+	constrainedAttributes []dnf.RequestAttribute
+	constraints           map[dnf.RequestAttribute][]dnf.Constraint
 
-	result          Result
-	seenQueries     map[string]bool
-	attemptCount    int // queries offered, including duplicates
-	matchCheckCount int // see maxMatchChecks
+	result              Result
+	seenQueries         map[string]bool
+	attemptedQueryCount int // queries offered, including duplicates
+	matchCheckCount     int // see maxMatchChecks
 }
 
 // maxAttemptsFactor, multiplied by Options.Limit, limits the number of queries
 // that are considered. Combinations of many alternatives produce the same
 // queries repeatedly.
-const maxAttemptsFactor = 3
+const maxAttemptsPerQuery = 3
 
 // A compiledAlternative is an alternative with its compiled matchers.
 type compiledAlternative struct {
-	dnf.Alternative
-	matcher             dnf.Matcher
-	matchersByDimension []*dimensionMatcher
+	dnf.RuleAlternative
+	matcher           dnf.Matcher
+	attributeMatchers []*attributeMatcher
 }
 
 // A dimensionMatcher holds the compiled constraints of an alternative on one
 // dimension.
-type dimensionMatcher struct {
-	dimension     dnf.Dimension
-	matcher       dnf.Matcher
-	clauses       []dnf.Matcher   // one per values or notValues list
-	candidates    []candidate     // derived from the constraints' constants
-	accepted      []candidate     // the candidates that match
-	constantCount int             // number of positive values
-	acceptCache   map[string]bool // match results by candidate.id
+type attributeMatcher struct {
+	attribute             dnf.RequestAttribute
+	matcher               dnf.Matcher
+	clauseMatchers        []dnf.Matcher    // one per values or notValues list
+	candidateValues       []candidateValue // derived from the constraints' constants
+	acceptedValues        []candidateValue // the candidates that match
+	positiveValueCount    int              // number of positive values
+	acceptedByCandidateID map[string]bool  // match results by candidate.id
 }
 
-func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
-	s := &search{options: o, seenQueries: map[string]bool{}, constraints: map[dnf.Dimension][]dnf.Constraint{}}
+func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch, error) {
+	s := &querySearch{options: o, seenQueries: map[string]bool{}, constraints: map[dnf.RequestAttribute][]dnf.Constraint{}}
 	known := map[string]bool{}
 	for _, a := range alternatives {
-		if key := a.Key(); known[key] { // unchanged between two compared sets
+		if key := a.EquivalenceKey(); known[key] { // unchanged between two compared sets
 			continue
 		} else {
 			known[key] = true
@@ -69,16 +69,16 @@ func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 		}
 		a.Constraints = usable
 		for _, t := range usable {
-			if s.constraints[t.Dimension] == nil {
-				s.dimensions = append(s.dimensions, t.Dimension)
+			if s.constraints[t.Attribute] == nil {
+				s.constrainedAttributes = append(s.constrainedAttributes, t.Attribute)
 			}
-			s.constraints[t.Dimension] = append(s.constraints[t.Dimension], t)
+			s.constraints[t.Attribute] = append(s.constraints[t.Attribute], t)
 		}
-		s.alternatives = append(s.alternatives, &compiledAlternative{Alternative: a})
+		s.alternatives = append(s.alternatives, &compiledAlternative{RuleAlternative: a})
 	}
 	s.setDefaults()
 	for _, p := range s.alternatives {
-		if err := s.compile(p); err != nil {
+		if err := s.compileAlternative(p); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
 	}
@@ -89,7 +89,7 @@ func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 // On a TCP port, an ALLOW rule with HTTP attributes is dropped, in which case
 // the function returns false. Rules with other actions only lose those
 // attributes.
-func (s *search) applicableConstraints(a *dnf.Alternative) ([]dnf.Constraint, bool) {
+func (s *querySearch) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
 	if !s.options.Target.TCP {
 		return a.Constraints, true
 	}
@@ -104,7 +104,7 @@ func (s *search) applicableConstraints(a *dnf.Alternative) ([]dnf.Constraint, bo
 	return out, true
 }
 
-func (s *search) trustDomain() string {
+func (s *querySearch) trustDomain() string {
 	if len(s.options.Target.TrustDomains) > 0 {
 		return s.options.Target.TrustDomains[0]
 	}
@@ -113,7 +113,7 @@ func (s *search) trustDomain() string {
 
 // setDefaults initializes s.defaults from the options, generating a value for
 // each constrained dimension that needs one.
-func (s *search) setDefaults() {
+func (s *querySearch) setDefaults() {
 	q := s.options.Defaults
 	q.TCP = s.options.Target.TCP
 	if !q.TCP {
@@ -124,10 +124,10 @@ func (s *search) setDefaults() {
 			q.Path = "/"
 		}
 	}
-	for _, d := range s.dimensions {
+	for _, d := range s.constrainedAttributes {
 		switch {
-		case d.Kind == dnf.Source && q.Source == "":
-			q.Source = identity{s.trustDomain(), unrelatedName, unrelatedAccount}.String()
+		case d.Kind == dnf.Source && q.ClientIdentity == "":
+			q.ClientIdentity = spiffeIdentity{s.trustDomain(), unrelatedName, unrelatedServiceAccount}.String()
 		case d.Kind == dnf.Host && q.Host == "":
 			q.Host = unrelatedName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:
@@ -136,28 +136,28 @@ func (s *search) setDefaults() {
 			}
 		case d.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), d.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
 			d.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
-			setDimension(&q, d, stringCandidates("203.0.113.7")[0])
+			setQueryAttribute(&q, d, stringCandidates("203.0.113.7")[0])
 		}
 	}
-	s.defaults = q
+	s.defaultQuery = q
 }
 
-func (s *search) compile(p *compiledAlternative) error {
+func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 	target := s.options.Target
 	namespace := p.Policy().Namespace
 	var err error
-	if p.matcher, err = dnf.Compile(p.Constraints, namespace, target); err != nil {
+	if p.matcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
 		return err
 	}
-	for _, d := range p.Dimensions() {
-		x := &dimensionMatcher{dimension: d, acceptCache: map[string]bool{}}
+	for _, d := range p.ConstrainedAttributes() {
+		x := &attributeMatcher{attribute: d, acceptedByCandidateID: map[string]bool{}}
 		var own, clauses []dnf.Constraint
 		for _, t := range p.Constraints {
-			if t.Dimension != d {
+			if t.Attribute != d {
 				continue
 			}
 			own = append(own, t)
-			x.constantCount += len(t.Values)
+			x.positiveValueCount += len(t.Values)
 			if len(t.Values) > 0 {
 				only := t
 				only.NotValues = nil
@@ -170,98 +170,98 @@ func (s *search) compile(p *compiledAlternative) error {
 			}
 		}
 		s.result.Coverage.Clauses += len(clauses)
-		if x.matcher, err = dnf.Compile(own, namespace, target); err != nil {
+		if x.matcher, err = dnf.CompileConstraints(own, namespace, target); err != nil {
 			return err
 		}
 		for _, c := range clauses {
 			m := x.matcher
 			if len(clauses) > 1 {
-				if m, err = dnf.Compile([]dnf.Constraint{c}, namespace, target); err != nil {
+				if m, err = dnf.CompileConstraints([]dnf.Constraint{c}, namespace, target); err != nil {
 					return err
 				}
 			}
-			x.clauses = append(x.clauses, m)
+			x.clauseMatchers = append(x.clauseMatchers, m)
 		}
-		x.candidates = s.candidates(d, own)
-		for _, v := range x.candidates {
-			if s.accepts(x, v) {
-				x.accepted = append(x.accepted, v)
+		x.candidateValues = s.candidatesForDimension(d, own)
+		for _, v := range x.candidateValues {
+			if s.acceptsCandidate(x, v) {
+				x.acceptedValues = append(x.acceptedValues, v)
 			}
 		}
-		p.matchersByDimension = append(p.matchersByDimension, x)
+		p.attributeMatchers = append(p.attributeMatchers, x)
 	}
 	return nil
 }
 
 // candidates returns the values to try for dimension d, restricted to the ports
 // and issuers that the options permit.
-func (s *search) candidates(d dnf.Dimension, tests []dnf.Constraint) []candidate {
+func (s *querySearch) candidatesForDimension(d dnf.RequestAttribute, constraints []dnf.Constraint) []candidateValue {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
-		var out []candidate
+		var out []candidateValue
 		for _, p := range s.options.Ports {
 			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
 		}
 		return dedupeCandidates(out)
 	}
-	values := candidateValues(d, tests, s.trustDomain(), s.options.Issuers)
+	values := candidateValues(d, constraints, s.trustDomain(), s.options.Issuers)
 	if d.Kind != dnf.Token || s.options.Issuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v candidate) bool {
+	return slices.DeleteFunc(values, func(v candidateValue) bool {
 		return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer)
 	})
 }
 
 // valueMatches reports whether the value v of dimension d satisfies m, which
 // must constrain only that dimension.
-func (s *search) valueMatches(m dnf.Matcher, d dnf.Dimension, v candidate) bool {
-	q := s.defaults
-	setDimension(&q, d, v)
-	return s.matches(m, &q)
+func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
+	q := s.defaultQuery
+	setQueryAttribute(&q, d, v)
+	return s.queryMatches(m, &q)
 }
 
 // accepts reports whether v satisfies all constraints of x. The result is
 // cached.
-func (s *search) accepts(x *dimensionMatcher, v candidate) bool {
-	ok, known := x.acceptCache[v.id]
+func (s *querySearch) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
+	ok, known := x.acceptedByCandidateID[v.dedupeKey]
 	if !known {
-		ok = s.valueMatches(x.matcher, x.dimension, v)
-		x.acceptCache[v.id] = ok
+		ok = s.valueMatches(x.matcher, x.attribute, v)
+		x.acceptedByCandidateID[v.dedupeKey] = ok
 	}
 	return ok
 }
 
-func (s *search) matches(m dnf.Matcher, q *query.Query) bool {
-	r, err := q.Request(s.options.PathOptions)
+func (s *querySearch) queryMatches(m dnf.Matcher, q *query.Query) bool {
+	r, err := q.ToAuthzRequest(s.options.PathOptions)
 	return err == nil && m.Match(r)
 }
 
 // matcherFor returns p's constraints on dimension d, or nil if it has none.
-func (p *compiledAlternative) matcherFor(d dnf.Dimension) *dimensionMatcher {
-	i := slices.IndexFunc(p.matchersByDimension, func(x *dimensionMatcher) bool { return x.dimension == d })
+func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
+	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
 	if i < 0 {
 		return nil
 	}
-	return p.matchersByDimension[i]
+	return p.attributeMatchers[i]
 }
 
 // addQuery adds q to the result, unless it is a duplicate or is not a valid
 // request. It returns false if the limit has been reached.
-func (s *search) addQuery(q query.Query) bool {
-	if s.attemptCount++; len(s.result.Queries) >= s.options.Limit ||
-		s.attemptCount > maxAttemptsFactor*s.options.Limit {
+func (s *querySearch) addQuery(q query.Query) bool {
+	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.Limit ||
+		s.attemptedQueryCount > maxAttemptsPerQuery*s.options.Limit {
 		s.result.Coverage.Truncated = true
 		return false
 	}
 	if len(s.options.Issuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
 		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.Issuers[0], false)
 	}
-	key := strings.Join(q.Args(), "\x00")
+	key := strings.Join(q.CheckCommandArgs(), "\x00")
 	if s.seenQueries[key] {
 		return true
 	}
 	s.seenQueries[key] = true
-	if _, err := q.Request(s.options.PathOptions); err != nil {
+	if _, err := q.ToAuthzRequest(s.options.PathOptions); err != nil {
 		return true
 	}
 	s.result.Queries = append(s.result.Queries, q)

@@ -109,11 +109,11 @@ func Generate(policies []istio.Policy, o Options) (*Result, error) {
 	if o.Limit == 0 {
 		o.Limit = DefaultLimit
 	}
-	s, err := newSearch(dnf.Expand(policies), o)
+	s, err := newQuerySearch(dnf.ExpandRules(policies), o)
 	if err != nil {
 		return nil, err
 	}
-	s.generate()
+	s.generateQueries()
 	s.result.Coverage.Requests = len(s.result.Queries)
 	return &s.result, nil
 }

@@ -92,7 +92,7 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	allowed := 0
 	set := compileChain(t, p)
 	for _, q := range found.Queries {
-		r, err := q.Request(pathnorm.Base)
+		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -227,7 +227,7 @@ func TestWitnessesDetectPolicyChanges(t *testing.T) {
 			found := mustGenerate(t, slices.Concat(before, after), witness.Options{PathOptions: pathnorm.Base})
 			was, is := compileChain(t, before), compileChain(t, after)
 			for _, q := range found.Queries {
-				r, err := q.Request(pathnorm.Base)
+				r, err := q.ToAuthzRequest(pathnorm.Base)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -20,11 +20,11 @@ import (
 // BenchmarkEngines measures every engine on the request that only the last
 // policy allows.
 func BenchmarkEngines(b *testing.B) {
-	for _, name := range slices.Sorted(maps.Keys(Engines)) {
+	for _, name := range slices.Sorted(maps.Keys(EngineConstructors)) {
 		for _, n := range PolicyCounts {
 			b.Run(fmt.Sprintf("engine=%s/policies=%d", name, n), func(b *testing.B) {
 				engine := cachedEngine(b, name, n)
-				runMeasured(b, func() {
+				runWithCPUTime(b, func() {
 					if allowed, err := engine.Decide(MatchingRequest); err != nil || !allowed {
 						b.Fatal(allowed, err)
 					}
@@ -41,7 +41,7 @@ var engineCache = map[string]Decider{}
 func cachedEngine(b *testing.B, name string, n int) Decider {
 	key := engineBenchmarkName(name, n)
 	if engineCache[key] == nil {
-		engine, err := Engines[name](Rules(n))
+		engine, err := EngineConstructors[name](GenerateRules(n))
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func BenchmarkTarget(b *testing.B) {
 			r := &authz.Request{
 				HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state,
 			}
-			runMeasured(b, func() {
+			runWithCPUTime(b, func() {
 				if d := set.Decide(r); !d.Allowed {
 					b.Fatal(d)
 				}
@@ -84,7 +84,7 @@ func BenchmarkTarget(b *testing.B) {
 	b.Run("compile/set=exact-10000x10", func(b *testing.B) {
 		before := liveHeapBytes()
 		var set *authz.PolicySet
-		runMeasured(b, func() {
+		runWithCPUTime(b, func() {
 			var err error
 			if set, err = rbac.Compile(exactRules); err != nil {
 				b.Fatal(err)
@@ -99,7 +99,7 @@ func BenchmarkTarget(b *testing.B) {
 // runMeasured calls run in the benchmark loop and reports the CPU time,
 // including garbage collection, in addition to the wall-clock time. CPU time is
 // comparable with Envoy's result and is less affected by other processes.
-func runMeasured(b *testing.B, run func()) {
+func runWithCPUTime(b *testing.B, run func()) {
 	runtime.GC() // collect garbage from earlier work
 	b.ReportAllocs()
 	b.ResetTimer()

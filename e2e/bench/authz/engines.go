@@ -23,7 +23,7 @@ type Decider interface {
 
 // Engines maps the name of each engine to a function that builds its Decider
 // from a set of rules.
-var Engines = map[string]func([]Rule) (Decider, error){
+var EngineConstructors = map[string]func([]Rule) (Decider, error){
 	"gowaypoint": newAuthzEngine,
 	"cedar-go":   newCedar,
 	"OPA":        newOPA,
@@ -32,9 +32,9 @@ var Engines = map[string]func([]Rule) (Decider, error){
 // authzEngine is the Decider for package authz. It reuses one authz.Request, as
 // a waypoint does, which already has the request in that form.
 type authzEngine struct {
-	set     *authz.PolicySet
-	request authz.Request
-	state   principalFilterState
+	policySet   *authz.PolicySet
+	request     authz.Request
+	filterState principalFilterState
 }
 
 type principalFilterState string
@@ -44,23 +44,23 @@ func (p *principalFilterState) FilterState(key string) (string, bool) {
 }
 
 func newAuthzEngine(rules []Rule) (Decider, error) {
-	set, err := rbac.Compile(RBAC(rules))
+	set, err := rbac.Compile(RulesToRBAC(rules))
 	if err != nil {
 		return nil, err
 	}
-	o := &authzEngine{set: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
-	o.request.FilterState = &o.state
+	o := &authzEngine{policySet: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
+	o.request.FilterState = &o.filterState
 	return o, nil
 }
 
 func (o *authzEngine) Decide(r Request) (bool, error) {
-	o.request.Method, o.request.Path, o.state = r.Method, r.Path, principalFilterState(r.Principal)
-	return o.set.Decide(&o.request).Allowed, nil
+	o.request.Method, o.request.Path, o.filterState = r.Method, r.Path, principalFilterState(r.Principal)
+	return o.policySet.Decide(&o.request).Allowed, nil
 }
 
 // cedarEngine is the Decider for Cedar's Go library. It has one Cedar policy
 // for each rule.
-type cedarEngine struct{ set *cedar.PolicySet }
+type cedarEngine struct{ policySet *cedar.PolicySet }
 
 func newCedar(rules []Rule) (Decider, error) {
 	set := cedar.NewPolicySet()
@@ -68,7 +68,7 @@ func newCedar(rules []Rule) (Decider, error) {
 		var p cedar.Policy
 		text := fmt.Sprintf(
 			`permit (principal == Workload::%q, action == Action::%q, resource) when { context.path like %q };`,
-			r.Principal, r.Method, r.Prefix+"*")
+			r.Principal, r.Method, r.PathPrefix+"*")
 		if err := p.UnmarshalCedar([]byte(text)); err != nil {
 			return nil, fmt.Errorf("%s: %w", r.Name, err)
 		}
@@ -78,7 +78,7 @@ func newCedar(rules []Rule) (Decider, error) {
 }
 
 func (c cedarEngine) Decide(r Request) (bool, error) {
-	decision, diagnostic := cedar.Authorize(c.set, cedartypes.EntityMap{}, cedar.Request{
+	decision, diagnostic := cedar.Authorize(c.policySet, cedartypes.EntityMap{}, cedar.Request{
 		Principal: cedar.NewEntityUID("Workload", cedar.String(r.Principal)),
 		Action:    cedar.NewEntityUID("Action", cedar.String(r.Method)),
 		Resource:  cedar.NewEntityUID("Service", "shop"),
@@ -101,7 +101,7 @@ func newOPA(rules []Rule) (Decider, error) {
 	for _, r := range rules {
 		fmt.Fprintf(&module,
 			"\nallow if {\n\tinput.method == %q\n\tinput.principal == %q\n\tstartswith(input.path, %q)\n}\n", r.Method,
-			r.Principal, r.Prefix)
+			r.Principal, r.PathPrefix)
 	}
 	query, err := rego.New(rego.Query("data.mesh.allow"),
 		rego.Module("mesh.rego", module.String())).PrepareForEval(context.Background())

@@ -5,11 +5,11 @@ import "testing"
 // TestEnginesAgree verifies that all engines return the same decisions.
 // Otherwise, comparing their speed would be meaningless.
 func TestEnginesAgree(t *testing.T) {
-	for name, make := range Engines {
+	for name, make := range EngineConstructors {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for _, n := range []int{1, 300} {
-				engine, err := make(Rules(n))
+				engine, err := make(GenerateRules(n))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -26,7 +26,7 @@ func TestEnginesAgree(t *testing.T) {
 // TestMatchingPolicyIsLast verifies that the policy that allows MatchingRequest
 // is the last one that Envoy evaluates.
 func TestMatchingPolicyIsLast(t *testing.T) {
-	o, err := newAuthzEngine(Rules(300))
+	o, err := newAuthzEngine(GenerateRules(300))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestMatchingPolicyIsLast(t *testing.T) {
 	if allowed, _ := engine.Decide(MatchingRequest); !allowed {
 		t.Fatal("denied")
 	}
-	if x := engine.set.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {
+	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {
 		t.Error("another policy matched")
 	}
 }

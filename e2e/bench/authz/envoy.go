@@ -27,7 +27,7 @@ const principalHeader = "x-principal"
 
 // loadConnections is the number of connections needed to keep one Envoy worker
 // busy.
-const loadConnections = 8
+const loadConnectionCount = 8
 
 // Envoy is a running Envoy process with one listener for each policy count,
 // plus one listener without RBAC.
@@ -85,7 +85,7 @@ func buildListener(n int) (any, error) {
 		}},
 	})}
 	if n != NoRBAC {
-		rules, err := toJSON(RBAC(Rules(n)))
+		rules, err := toJSON(RulesToRBAC(GenerateRules(n)))
 		if err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func toJSON(rules *rbacv3.RBAC) (json.RawMessage, error) { return protojson.Mars
 // Decide sends r to the listener with n policies and reports whether Envoy
 // allowed it.
 func (e *Envoy) Decide(n int, r Request) (bool, error) {
-	c, err := dial(e.listenerAddrs[n], r)
+	c, err := dialKeepAliveClient(e.listenerAddrs[n], r)
 	if err != nil {
 		return false, err
 	}
@@ -131,26 +131,26 @@ func (e *Envoy) Decide(n int, r Request) (bool, error) {
 }
 
 // Cost is the CPU time that Envoy used for a number of requests.
-type Cost struct {
+type CPUCost struct {
 	Requests int64
 	CPU      time.Duration // user and system time of the process
 }
 
 // PerRequest returns the average CPU time per request.
-func (c Cost) PerRequest() time.Duration { return c.CPU / time.Duration(max(c.Requests, 1)) }
+func (c CPUCost) PerRequest() time.Duration { return c.CPU / time.Duration(max(c.Requests, 1)) }
 
 // Measure sends [MatchingRequest] to the listener with n policies in a closed
 // loop and returns the cost during window. It first warms up for a fifth of
 // window.
-func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost, error) {
+func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCost, error) {
 	var requests atomic.Int64
 	var stop atomic.Bool
 	var wg sync.WaitGroup
-	errs := make(chan error, loadConnections)
-	for range loadConnections {
-		c, err := dial(e.listenerAddrs[n], MatchingRequest)
+	errs := make(chan error, loadConnectionCount)
+	for range loadConnectionCount {
+		c, err := dialKeepAliveClient(e.listenerAddrs[n], MatchingRequest)
 		if err != nil {
-			return Cost{}, err
+			return CPUCost{}, err
 		}
 		defer c.close()
 		wg.Go(func() {
@@ -180,10 +180,10 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 	wg.Wait()
 	select {
 	case err := <-errs:
-		return Cost{}, err
+		return CPUCost{}, err
 	default:
 	}
-	return Cost{ended - began, cpuEnded - cpuBegan}, context.Cause(ctx)
+	return CPUCost{ended - began, cpuEnded - cpuBegan}, context.Cause(ctx)
 }
 
 // A keepAliveClient sends the same request repeatedly on one connection.
@@ -197,7 +197,7 @@ type keepAliveClient struct {
 // policies on a loaded machine.
 const responseTimeout = 30 * time.Second
 
-func dial(address string, r Request) (*keepAliveClient, error) {
+func dialKeepAliveClient(address string, r Request) (*keepAliveClient, error) {
 	conn, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		return nil, err

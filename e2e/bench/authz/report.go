@@ -27,10 +27,10 @@ type Report struct {
 	EngineBenchstat, LibraryBenchstat string
 	// EnvoyCosts holds the result of each round by policy count, including
 	// NoRBAC.
-	EnvoyCosts map[int][]Cost
+	EnvoyCosts map[int][]CPUCost
 	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
 	// subcommand name.
-	SubcommandRuns map[int]map[string][]CommandUsage
+	SubcommandRuns map[int]map[string][]CommandResourceUsage
 }
 
 // The custom unit in which the benchmarks report CPU time, and the form to
@@ -41,7 +41,7 @@ const (
 )
 
 // A Target is an upper limit for one benchmark result.
-type Target struct {
+type PerformanceTarget struct {
 	Description     string
 	Benchmark, Unit string
 	Limit           float64 // expressed in Unit
@@ -52,7 +52,7 @@ type Target struct {
 // limits the difference between two benchmarks, whose names are joined by "-".
 // Compilation uses several CPUs, so its result is the lower of wall-clock time
 // and total CPU time, which excludes delays caused by other processes.
-var Targets = []Target{
+var PerformanceTargets = []PerformanceTarget{
 	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},
 	{
@@ -69,10 +69,10 @@ var Targets = []Target{
 }
 
 // A Result is a [Target] together with its measured value.
-type Result struct {
-	Target
-	Measured float64
-	Met      bool
+type TargetResult struct {
+	PerformanceTarget
+	MeasuredValue float64
+	Met           bool
 }
 
 // Medians returns the median over all runs in r.EngineOutput, by benchmark name
@@ -115,7 +115,7 @@ func median[T float64 | time.Duration](values []T) T {
 
 // Check compares the measurements with the targets. It returns an error if a
 // benchmark is missing, because its target could not be checked.
-func (r *Report) Check() ([]Result, error) {
+func (r *Report) CheckTargets() ([]TargetResult, error) {
 	medians, err := r.Medians()
 	if err != nil {
 		return nil, err
@@ -127,8 +127,8 @@ func (r *Report) Check() ([]Result, error) {
 		}
 		return v, nil
 	}
-	var results []Result
-	for _, t := range Targets {
+	var results []TargetResult
+	for _, t := range PerformanceTargets {
 		name, less, difference := strings.Cut(t.Benchmark, "-Engines/")
 		got, err := value(name, t.Unit)
 		if err != nil {
@@ -148,7 +148,7 @@ func (r *Report) Check() ([]Result, error) {
 			}
 			got = min(got, alone)
 		}
-		results = append(results, Result{t, got, got <= t.Limit})
+		results = append(results, TargetResult{t, got, got <= t.Limit})
 	}
 	folders, err := r.checkSubcommands()
 	return append(results, folders...), err
@@ -160,7 +160,7 @@ func (r *Report) Write(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	results, err := r.Check()
+	results, err := r.CheckTargets()
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(PolicyCounts))+"\n")
 	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n",
-		strings.Repeat(" "+formatSeconds(r.envoySeconds(NoRBAC))+" |", len(PolicyCounts)))
+		strings.Repeat(" "+formatSeconds(r.envoyCPUSecondsPerRequest(NoRBAC))+" |", len(PolicyCounts)))
 	ours := func(n int) float64 { return medians[engineBenchmarkName("gowaypoint", n)][cpuSecondsUnit] }
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
@@ -198,10 +198,10 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	fmt.Fprint(&b, "| Envoy |")
 	for _, n := range PolicyCounts {
-		fmt.Fprintf(&b, " %s |", formatSeconds(r.envoySeconds(n)))
+		fmt.Fprintf(&b, " %s |", formatSeconds(r.envoyCPUSecondsPerRequest(n)))
 	}
 	b.WriteByte('\n')
-	row("Envoy, RBAC only", func(n int) float64 { return r.envoySeconds(n) - r.envoySeconds(NoRBAC) })
+	row("Envoy, RBAC only", func(n int) float64 { return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBAC) })
 	for _, name := range []string{"cedar-go", "OPA", "gowaypoint"} {
 		row(name, func(n int) float64 { return medians[engineBenchmarkName(name, n)][cpuSecondsUnit] })
 	}
@@ -226,7 +226,7 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		if !x.Met {
 			met = "**missed**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel, formatValue(x.Measured, x.Unit), met)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel, formatValue(x.MeasuredValue, x.Unit), met)
 	}
 	fmt.Fprintf(&b,
 		"\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n",
@@ -250,7 +250,7 @@ func formatRatio(ratio float64) string {
 
 // envoySeconds returns Envoy's median CPU time per request with n policies, in
 // seconds.
-func (r *Report) envoySeconds(n int) float64 {
+func (r *Report) envoyCPUSecondsPerRequest(n int) float64 {
 	var rounds []time.Duration
 	for _, c := range r.EnvoyCosts[n] {
 		rounds = append(rounds, c.PerRequest())

@@ -30,15 +30,15 @@ func fakeBenchmarkOutput(decide string) []byte {
 
 // fakeSubcommandRuns returns plausible measurements of "waypoint authz", in
 // which lint takes the given time.
-func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandUsage {
-	out := map[int]map[string][]CommandUsage{}
-	for i, n := range DirSizes {
-		out[n] = map[string][]CommandUsage{}
+func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResourceUsage {
+	out := map[int]map[string][]CommandResourceUsage{}
+	for i, n := range ManifestDirPolicyCounts {
+		out[n] = map[string][]CommandResourceUsage{}
 		for _, v := range Subcommands {
 			took := v.TimeLimits[i] / 2
-			out[n][v.Name] = []CommandUsage{{took, 2 * took, 300e6}}
+			out[n][v.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
 		}
-		out[n]["lint"] = []CommandUsage{{lint, 2 * lint, 500e6}}
+		out[n]["lint"] = []CommandResourceUsage{{lint, 2 * lint, 500e6}}
 	}
 	return out
 }
@@ -48,19 +48,19 @@ func TestReport(t *testing.T) {
 		SubcommandRuns: fakeSubcommandRuns(2 * time.Second),
 		EngineOutput:   fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
 		Command: "make bench-authz",
-		EnvoyCosts: map[int][]Cost{
+		EnvoyCosts: map[int][]CPUCost{
 			NoRBAC: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
 			1_000:  {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}},
 			10_000: {{10, 40 * time.Millisecond}},
 		},
 	}
-	results, err := r.Check()
+	results, err := r.CheckTargets()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range results {
 		if !x.Met {
-			t.Errorf("%s: %v was not met", x.Description, x.Measured)
+			t.Errorf("%s: %v was not met", x.Description, x.MeasuredValue)
 		}
 	}
 	var text strings.Builder
@@ -87,7 +87,7 @@ func TestReport(t *testing.T) {
 
 func TestCheckReportsMissedTargets(t *testing.T) {
 	r := &Report{EngineOutput: fakeBenchmarkOutput("1001"), SubcommandRuns: fakeSubcommandRuns(4 * time.Second)}
-	results, err := r.Check()
+	results, err := r.CheckTargets()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		t.Errorf("%d missed", missed)
 	}
 	// A report without benchmark results must not pass.
-	if _, err := (&Report{EngineOutput: []byte("PASS\n")}).Check(); err == nil {
+	if _, err := (&Report{EngineOutput: []byte("PASS\n")}).CheckTargets(); err == nil {
 		t.Error("no benchmark at all passes")
 	}
 }

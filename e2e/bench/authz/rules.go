@@ -15,18 +15,18 @@ var PolicyCounts = []int{1, 1_000, 10_000}
 
 // A Rule is a policy that all engines can express. It allows Principal to use
 // Method on paths that begin with Prefix.
-type Rule struct{ Name, Method, Prefix, Principal string }
+type Rule struct{ Name, Method, PathPrefix, Principal string }
 
 // Rules returns n policies. Engines that evaluate policies sequentially do so
 // in name order, and the policy that allows [MatchingRequest] sorts last.
-func Rules(n int) []Rule {
+func GenerateRules(n int) []Rule {
 	rules := make([]Rule, 0, n)
 	for i := range n {
 		rules = append(rules, Rule{
-			Name:      fmt.Sprintf("ns[shop]-policy[p%05d]-rule[0]", n-1-i),
-			Method:    "GET",
-			Prefix:    fmt.Sprintf("/service%d/", i),
-			Principal: fmt.Sprintf("spiffe://cluster.local/ns/shop/sa/client%d", i),
+			Name:       fmt.Sprintf("ns[shop]-policy[p%05d]-rule[0]", n-1-i),
+			Method:     "GET",
+			PathPrefix: fmt.Sprintf("/service%d/", i),
+			Principal:  fmt.Sprintf("spiffe://cluster.local/ns/shop/sa/client%d", i),
 		})
 	}
 	return rules
@@ -61,12 +61,12 @@ func ExpectedDecisions(n int) map[Request]bool {
 
 // RBAC returns rules as an Envoy RBAC configuration, in the form that istiod
 // sends.
-func RBAC(rules []Rule) *rbacv3.RBAC {
+func RulesToRBAC(rules []Rule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
 		out.Policies[r.Name] = rbacPolicy(
 			headerPermission(":method", exactMatcher(r.Method)),
-			pathPermission(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.Prefix}}),
+			pathPermission(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.PathPrefix}}),
 			r.Principal)
 	}
 	return out

@@ -18,7 +18,7 @@ import (
 // DirSizes lists the policy counts of the manifest directories that "waypoint
 // authz" is run on. The second is ten times the first, so that quadratic growth
 // would be visible.
-var DirSizes = []int{2_000, 20_000}
+var ManifestDirPolicyCounts = []int{2_000, 20_000}
 
 // A Subcommand is a subcommand of "waypoint authz" with its arguments and time
 // limits.
@@ -42,11 +42,11 @@ const lintMemoryLimit = 500e6
 // Subcommands lists the subcommands that read large directories.
 var Subcommands = []Subcommand{
 	{
-		"check", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"},
+		"check", []string{"DIR", "--for", sampleService, "--source", sampleClientPrincipal, "--path", "/cart"},
 		[2]time.Duration{time.Second, 6 * time.Second}, 0,
 	},
 	{
-		"explain", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"},
+		"explain", []string{"DIR", "--for", sampleService, "--source", sampleClientPrincipal, "--path", "/cart"},
 		[2]time.Duration{time.Second, 6 * time.Second}, 0,
 	},
 	{"test", []string{"-f", "DIR", "CASES"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
@@ -56,17 +56,17 @@ var Subcommands = []Subcommand{
 }
 
 const (
-	dirService   = "Service/team-0000/cart"
-	dirClient    = "cluster.local/ns/team-0000/sa/users"
-	dirTestCases = `defaults: {for: ` + dirService + `}
+	sampleService         = "Service/team-0000/cart"
+	sampleClientPrincipal = "cluster.local/ns/team-0000/sa/users"
+	sampleTestCasesYAML   = `defaults: {for: ` + sampleService + `}
 cases:
-- {name: users read the cart, from: ` + dirClient + `, to: GET /cart, expect: allow, by: team-0000/cart-0}
+- {name: users read the cart, from: ` + sampleClientPrincipal + `, to: GET /cart, expect: allow, by: team-0000/cart-0}
 - {name: nobody else does, from: nobody, to: GET /cart, expect: deny}
 `
 )
 
 // CommandUsage is the time and memory used by one run of a subcommand.
-type CommandUsage struct {
+type CommandResourceUsage struct {
 	Wall, CPU  time.Duration // CPU is summed over all cores
 	PeakMemory int64         // peak resident bytes
 }
@@ -76,7 +76,7 @@ type CommandUsage struct {
 // returns the runs by subcommand name.
 func MeasureSubcommands(
 	ctx context.Context, waypoint string, n, rounds int,
-) (runs map[string][]CommandUsage, err error) {
+) (runs map[string][]CommandResourceUsage, err error) {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
 		return nil, err
@@ -85,16 +85,16 @@ func MeasureSubcommands(
 	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES",
 		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
-		meshgen.Write(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
-		meshgen.Write(filepath.Join(dir, "new"), meshgen.Options{PolicyCount: n, Varied: true, Changed: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "new"), meshgen.Options{PolicyCount: n, Varied: true, ChangeOneRule: true}),
 		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
-		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(dirTestCases), 0o600),
+		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(sampleTestCasesYAML), 0o600),
 		os.WriteFile(filepath.Join(dir, "access.log"), []byte(generateAccessLog(5*n)), 0o600),
 	); err != nil {
 		return nil, err
 	}
-	runs = map[string][]CommandUsage{}
+	runs = map[string][]CommandResourceUsage{}
 	for range rounds {
 		for _, v := range Subcommands {
 			args := []string{"authz", v.Name}
@@ -152,7 +152,7 @@ func generateAccessLog(lines int) string {
 	return b.String()
 }
 
-func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (CommandUsage, error) {
+func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (CommandResourceUsage, error) {
 	cmd := exec.CommandContext(ctx, waypoint, args...) // trusted binary and arguments
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -160,17 +160,17 @@ func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (C
 	err := cmd.Run()
 	wall := time.Since(start)
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
-		return CommandUsage{}, err
+		return CommandResourceUsage{}, err
 	}
 	if code := cmd.ProcessState.ExitCode(); code != v.ExitCode {
-		return CommandUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
+		return CommandResourceUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
 			out.Bytes()[:min(out.Len(), 2000)])
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 	if !ok {
-		return CommandUsage{}, errors.New("the system does not say what a process took")
+		return CommandResourceUsage{}, errors.New("the system does not say what a process took")
 	}
-	return CommandUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024}, nil
+	return CommandResourceUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024}, nil
 }
 
 // subcommandSeconds returns the median run time of a subcommand with n
@@ -189,31 +189,31 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 
 // checkSubcommands compares the measurements with the time limits in
 // Subcommands and with lintMemoryLimit.
-func (r *Report) checkSubcommands() ([]Result, error) {
-	var out []Result
+func (r *Report) checkSubcommands() ([]TargetResult, error) {
+	var out []TargetResult
 	for _, v := range Subcommands {
-		for i, n := range DirSizes {
+		for i, n := range ManifestDirPolicyCounts {
 			got, err := r.subcommandSeconds(n, v.Name)
 			if err != nil {
 				return nil, err
 			}
-			t := Target{
+			t := PerformanceTarget{
 				Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)),
 				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimits[i].Seconds(),
 				LimitLabel: "< " + v.TimeLimits[i].String(),
 			}
-			out = append(out, Result{t, got, got <= t.Limit})
+			out = append(out, TargetResult{t, got, got <= t.Limit})
 		}
 	}
 	most := 0.0
-	for _, run := range r.SubcommandRuns[DirSizes[1]]["lint"] {
+	for _, run := range r.SubcommandRuns[ManifestDirPolicyCounts[1]]["lint"] {
 		most = max(most, float64(run.PeakMemory))
 	}
-	t := Target{
+	t := PerformanceTarget{
 		Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint",
 		Unit: "heap-bytes", Limit: lintMemoryLimit, LimitLabel: "< 500 MB",
 	}
-	return append(out, Result{t, most, most <= t.Limit}), nil
+	return append(out, TargetResult{t, most, most <= t.Limit}), nil
 }
 
 // subcommandTable returns a Markdown table of each subcommand's run time at
@@ -221,16 +221,16 @@ func (r *Report) checkSubcommands() ([]Result, error) {
 func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",
-		formatPolicyCount(DirSizes[0]), formatPolicyCount(DirSizes[1]))
+		formatPolicyCount(ManifestDirPolicyCounts[0]), formatPolicyCount(ManifestDirPolicyCounts[1]))
 	for _, v := range Subcommands {
 		var took [2]float64
-		for i, n := range DirSizes {
+		for i, n := range ManifestDirPolicyCounts {
 			var err error
 			if took[i], err = r.subcommandSeconds(n, v.Name); err != nil {
 				return "", err
 			}
 		}
-		last := r.SubcommandRuns[DirSizes[1]][v.Name]
+		last := r.SubcommandRuns[ManifestDirPolicyCounts[1]][v.Name]
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]),
 			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakMemory), "B/op"))
 	}

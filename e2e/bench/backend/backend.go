@@ -37,7 +37,7 @@ import (
 )
 
 // BodyLength is the length of the default response body, in bytes.
-const BodyLength = 500
+const DefaultBodyLength = 500
 
 // H2Options returns the HTTP/2 options that ztunnel's HBONE server was observed
 // to use. The reset limit is effectively disabled. A stream beyond the
@@ -60,9 +60,9 @@ type Server struct {
 	cancel    context.CancelFunc
 	done      chan struct{}
 
-	requests, tunnels, conns atomic.Int64
-	firstErr                 atomic.Pointer[error]
-	requiredHeader           atomic.Pointer[[]byte]
+	requestCount, tunnelCount, connCount atomic.Int64
+	firstErr                             atomic.Pointer[error]
+	requiredHeader                       atomic.Pointer[[]byte]
 }
 
 // Start starts a Server on addr, which is normally ip:15008. Like ztunnel, the
@@ -77,7 +77,7 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 	s.acceptor = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: H2Options,
 		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
-		OnOpen:  func(*hbone.Conn) { s.conns.Add(1) },
+		OnOpen:  func(*hbone.Conn) { s.connCount.Add(1) },
 		Logger:  slog.Default(),
 	}
 	go func() {
@@ -95,13 +95,13 @@ func (s *Server) Close() {
 }
 
 // Requests returns the number of requests received inside tunnels since Start.
-func (s *Server) Requests() int64 { return s.requests.Load() }
+func (s *Server) Requests() int64 { return s.requestCount.Load() }
 
 // Tunnels returns the number of CONNECT requests that were accepted with status 200.
-func (s *Server) Tunnels() int64 { return s.tunnels.Load() }
+func (s *Server) Tunnels() int64 { return s.tunnelCount.Load() }
 
 // Connections returns the number of accepted HBONE connections.
-func (s *Server) Connections() int64 { return s.conns.Load() }
+func (s *Server) Connections() int64 { return s.connCount.Load() }
 
 // Err returns an error that describes the first unexpected request from the
 // proxy, or nil if there was none.
@@ -120,7 +120,7 @@ func (s *Server) RequireHeader(field string) {
 	s.requiredHeader.Store(&line)
 }
 
-func (s *Server) fail(st *h2.Stream, err error) {
+func (s *Server) failStream(st *h2.Stream, err error) {
 	s.firstErr.CompareAndSwap(nil, &err)
 	st.Reset(message.ProtocolError)
 }
@@ -131,13 +131,13 @@ func (s *Server) serveConnect(st *h2.Stream) {
 		return // the client disconnected
 	}
 	if h.Method != http.MethodConnect || h.Authority != s.authority {
-		s.fail(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.authority))
+		s.failStream(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.authority))
 		return
 	}
 	if st.WriteHead(&message.Head{Status: 200}, false) != nil {
 		return
 	}
-	s.tunnels.Add(1)
+	s.tunnelCount.Add(1)
 	s.serveTunnel(st)
 }
 
@@ -151,21 +151,21 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 	buf := make([]byte, maxRequestHeaderBytes)
 	have := 0
 	for {
-		if isEcho(buf[:have]) {
+		if isEchoMessage(buf[:have]) {
 			s.echo(st, buf[:have])
 			return
 		}
 		end := bytes.Index(buf[:have], crlfcrlf)
 		if end < 0 {
 			if have == len(buf) {
-				s.fail(st, errors.New("a request head of more than 2 KiB"))
+				s.failStream(st, errors.New("a request head of more than 2 KiB"))
 				return
 			}
 			n, err := st.Read(buf[have:])
 			have += n
 			if err != nil {
 				if errors.Is(err, io.EOF) && have > 0 {
-					s.fail(st, fmt.Errorf("a tunnel ended within a request: %q", buf[:have]))
+					s.failStream(st, fmt.Errorf("a tunnel ended within a request: %q", buf[:have]))
 				} else if errors.Is(err, io.EOF) {
 					_ = st.CloseWrite(nil) // the peer may have disconnected
 				} else {
@@ -179,12 +179,12 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 			s.serveHTTP2(st, buf[:have])
 			return
 		}
-		rest := buf[end+len(crlfcrlf) : have]
-		read, err := s.respond(st, buf[:end], rest)
+		extraBytes := buf[end+len(crlfcrlf) : have]
+		read, err := s.respond(st, buf[:end], extraBytes)
 		if err != nil {
 			return
 		}
-		have = copy(buf, rest[read:])
+		have = copy(buf, extraBytes[read:])
 	}
 }
 
@@ -194,7 +194,7 @@ var (
 	getShopPrefix   = []byte("GET /shop/")
 	getBytesPrefix  = []byte("GET /bytes/")
 	uploadPrefix    = []byte("POST /upload HTTP/1.1\r\n")
-	defaultResponse = append(responseHeader(BodyLength), bytes.Repeat([]byte("x"), BodyLength)...)
+	defaultResponse = append(responseHeader(DefaultBodyLength), bytes.Repeat([]byte("x"), DefaultBodyLength)...)
 	bodyChunk       = bytes.Repeat([]byte("x"), 64<<10)
 )
 
@@ -205,28 +205,28 @@ func responseHeader(length int64) []byte {
 // respond sends the response to a request whose header block has been read.
 // rest holds the bytes received after the header block, and read is the number
 // of those bytes that belonged to the request body.
-func (s *Server) respond(st *h2.Stream, request, rest []byte) (read int, err error) {
-	s.requests.Add(1)
+func (s *Server) respond(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
+	s.requestCount.Add(1)
 	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {
 		err := fmt.Errorf("a request without %q: %q", *w, request)
-		s.fail(st, err)
+		s.failStream(st, err)
 		return 0, err
 	}
 	if bytes.HasPrefix(request, getRootPrefix) || bytes.HasPrefix(request, getShopPrefix) {
 		_, err := st.Write(defaultResponse)
 		return 0, err
 	}
-	if rest, ok := bytes.CutPrefix(request, getBytesPrefix); ok {
-		digits, _, _ := bytes.Cut(rest, []byte(" "))
+	if extraBytes, ok := bytes.CutPrefix(request, getBytesPrefix); ok {
+		digits, _, _ := bytes.Cut(extraBytes, []byte(" "))
 		if n, err := strconv.ParseInt(string(digits), 10, 64); err == nil && n >= 0 {
 			return 0, writeSizedResponse(st, n)
 		}
 	}
 	if bytes.HasPrefix(request, uploadPrefix) {
-		return s.serveUpload(st, request, rest)
+		return s.serveUpload(st, request, extraBytes)
 	}
 	err = fmt.Errorf("unexpected request %q", request)
-	s.fail(st, err)
+	s.failStream(st, err)
 	return 0, err
 }
 

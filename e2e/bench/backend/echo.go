@@ -9,7 +9,7 @@ import (
 
 // EchoMessageLength is the length of a TCP echo message, in bytes. The first
 // byte of a message is 0, which cannot begin an HTTP request.
-const EchoMessageLength = BodyLength
+const EchoMessageLength = DefaultBodyLength
 
 // EchoMessage returns a new message for the TCP echo service.
 func EchoMessage() []byte {
@@ -17,20 +17,20 @@ func EchoMessage() []byte {
 	return append([]byte{0}, m[1:]...)
 }
 
-func isEcho(read []byte) bool { return len(read) > 0 && read[0] == 0 }
+func isEchoMessage(buffered []byte) bool { return len(buffered) > 0 && buffered[0] == 0 }
 
 // echo writes back everything it receives on st, starting with the bytes in
 // read. It counts each complete message as one request.
-func (s *Server) echo(st *h2.Stream, read []byte) {
+func (s *Server) echo(st *h2.Stream, buffered []byte) {
 	buf := make([]byte, 16<<10)
-	n, total := copy(buf, read), 0
+	n, total := copy(buf, buffered), 0
 	for {
 		if _, err := st.Write(buf[:n]); err != nil {
 			return
 		}
 		before := total / EchoMessageLength
 		total += n
-		s.requests.Add(int64(total/EchoMessageLength - before))
+		s.requestCount.Add(int64(total/EchoMessageLength - before))
 		var err error
 		if n, err = st.Read(buf); err != nil {
 			if errors.Is(err, io.EOF) {

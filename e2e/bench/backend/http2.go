@@ -38,7 +38,7 @@ var (
 		[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}, {Name: "grpc-message", Value: ""}})
 	getResponseHeaders = h2lite.EncodeHeaders([]hpack.HeaderField{
 		{Name: ":status", Value: "200"}, {Name: "content-type", Value: "text/plain"},
-		{Name: "content-length", Value: strconv.Itoa(BodyLength)}})
+		{Name: "content-length", Value: strconv.Itoa(DefaultBodyLength)}})
 	grpcBody = GRPCMessage(GRPCMessageSize)
 )
 
@@ -52,10 +52,10 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 	c := &http2Conn{server: s, pendingCalls: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)
 	for {
-		switch err := c.Step(c); {
+		switch err := c.ReadAndHandleFrames(c); {
 		case err == nil:
 		case errors.Is(err, errUnexpectedRequest):
-			s.fail(st, err)
+			s.failStream(st, err)
 			return
 		default:
 			if errors.Is(err, io.EOF) {
@@ -90,9 +90,9 @@ func (c *http2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end boo
 	}
 	switch {
 	case method == "GET" && path == "/" && end:
-		c.server.requests.Add(1)
+		c.server.requestCount.Add(1)
 		c.QueueHeaders(stream, getResponseHeaders, 0, false)
-		c.QueueData(stream, defaultResponse[len(defaultResponse)-BodyLength:], true)
+		c.QueueData(stream, defaultResponse[len(defaultResponse)-DefaultBodyLength:], true)
 	case method == "POST" && path == UnaryMethod && !end:
 		c.pendingCalls[stream] = true
 	default:
@@ -110,7 +110,7 @@ func (c *http2Conn) OnData(stream uint32, _ []byte, end bool) error {
 		return fmt.Errorf("%w: data on stream %d", errUnexpectedRequest, stream)
 	}
 	delete(c.pendingCalls, stream)
-	c.server.requests.Add(1)
+	c.server.requestCount.Add(1)
 	c.QueueHeaders(stream, grpcResponseHeaders, 0, false)
 	c.QueueData(stream, grpcBody, false)
 	c.QueueHeaders(stream, grpcResponseHeaders, 1, true)

@@ -13,20 +13,20 @@ var contentLengthPrefix = []byte("\r\ncontent-length:")
 // serveUpload discards the request body and sends the default response. rest
 // holds the bytes received after the header block, and read is the number of
 // those bytes that belonged to the body.
-func (s *Server) serveUpload(st *h2.Stream, request, rest []byte) (read int, err error) {
+func (s *Server) serveUpload(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
 	n, err := parseContentLength(request)
 	if err != nil {
-		s.fail(st, err)
+		s.failStream(st, err)
 		return 0, err
 	}
-	read = int(min(n, int64(len(rest))))
+	read = int(min(n, int64(len(extraBytes))))
 	buf := make([]byte, min(n, 64<<10))
 	for left := n - int64(read); left > 0; {
 		k, err := st.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(k)
 		if err != nil && left > 0 {
 			err = fmt.Errorf("%d bytes before the end of an upload: %w", left, err)
-			s.fail(st, err)
+			s.failStream(st, err)
 			return 0, err
 		}
 	}

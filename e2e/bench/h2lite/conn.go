@@ -66,10 +66,10 @@ type Conn struct {
 	sendWindow    int64  // the peer's connection window
 	unackedBytes  uint32 // DATA bytes since the last WINDOW_UPDATE
 
-	dec           *hpack.Decoder
-	fields        []hpack.HeaderField
-	indexedBlocks *HeaderBlocks
-	blocksSent    int // number of indexedBlocks already sent
+	hpackDecoder      *hpack.Decoder
+	decodedHeaders    []hpack.HeaderField
+	indexedBlocks     *HeaderBlocks
+	indexedBlocksSent int // number of indexedBlocks already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -94,9 +94,9 @@ func NewServer(rw io.ReadWriter, read []byte) *Conn {
 func newConn(rw io.ReadWriter) *Conn {
 	c := &Conn{
 		rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow,
-		dec: hpack.NewDecoder(hpackTableSize, nil),
+		hpackDecoder: hpack.NewDecoder(hpackTableSize, nil),
 	}
-	c.dec.SetEmitFunc(func(f hpack.HeaderField) { c.fields = append(c.fields, f) })
+	c.hpackDecoder.SetEmitFunc(func(f hpack.HeaderField) { c.decodedHeaders = append(c.decodedHeaders, f) })
 	return c
 }
 
@@ -184,7 +184,7 @@ func (c *Conn) Flush() error {
 // Step flushes the queued frames, reads at most once, passes the complete
 // frames to h, and flushes the frames that h queued. It returns io.EOF if the
 // peer closed the connection between frames.
-func (c *Conn) Step(h Handler) error {
+func (c *Conn) ReadAndHandleFrames(h Handler) error {
 	if err := c.Flush(); err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	switch typ {
 	case frameData:
 		c.unackedBytes += uint32(len(p)) // at most maxFrameSize
-		p, err := unpad(flags, p, 0)
+		p, err := stripFramePadding(flags, p, 0)
 		if err != nil {
 			return err
 		}
@@ -285,23 +285,23 @@ func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) err
 	if flags&flagPriority != 0 {
 		skip = 5
 	}
-	p, err := unpad(flags, p, skip)
+	p, err := stripFramePadding(flags, p, skip)
 	if err != nil {
 		return err
 	}
-	c.fields = c.fields[:0]
-	if _, err := c.dec.Write(p); err != nil {
+	c.decodedHeaders = c.decodedHeaders[:0]
+	if _, err := c.hpackDecoder.Write(p); err != nil {
 		return err
 	}
-	if err := c.dec.Close(); err != nil {
+	if err := c.hpackDecoder.Close(); err != nil {
 		return err
 	}
-	return h.OnHeaders(stream, c.fields, flags&flagEndStream != 0)
+	return h.OnHeaders(stream, c.decodedHeaders, flags&flagEndStream != 0)
 }
 
 // unpad returns the frame payload p without its padding and without the skip
 // bytes that precede the content.
-func unpad(flags byte, p []byte, skip int) ([]byte, error) {
+func stripFramePadding(flags byte, p []byte, skip int) ([]byte, error) {
 	pad := 0
 	if flags&flagPadded != 0 && len(p) > 0 {
 		pad, p = int(p[0]), p[1:]

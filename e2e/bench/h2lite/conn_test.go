@@ -19,20 +19,20 @@ import (
 // A collectingClient sends a fixed number of sequential requests and records
 // the responses.
 type collectingClient struct {
-	t         *testing.T
-	c         *h2lite.Conn
-	headers   *h2lite.HeaderBlocks
-	remaining int
-	stream    uint32
-	status    []string
-	body      bytes.Buffer
+	t                 *testing.T
+	conn              *h2lite.Conn
+	headers           *h2lite.HeaderBlocks
+	remainingRequests int
+	stream            uint32
+	status            []string
+	body              bytes.Buffer
 }
 
 func (k *collectingClient) sendNext() {
-	if k.remaining--; k.remaining >= 0 {
+	if k.remainingRequests--; k.remainingRequests >= 0 {
 		k.stream += 2
-		k.c.QueueHeaders(k.stream, k.headers, 0, false)
-		k.c.QueueData(k.stream, []byte("ping"), true)
+		k.conn.QueueHeaders(k.stream, k.headers, 0, false)
+		k.conn.QueueData(k.stream, []byte("ping"), true)
 	}
 }
 
@@ -90,15 +90,15 @@ func TestClientAgainstXNet(t *testing.T) {
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	k := &collectingClient{t: t, c: h2lite.NewClient(client), remaining: requests, stream: ^uint32(0),
+	k := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, stream: ^uint32(0),
 		headers: h2lite.EncodeHeaders([]hpack.HeaderField{
 			{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"},
 			{Name: ":authority", Value: "service"},
 			{Name: "x-long", Value: "some value"},
 		})}
 	k.sendNext()
-	for k.remaining >= 0 {
-		if err := k.c.Step(k); err != nil {
+	for k.remainingRequests >= 0 {
+		if err := k.conn.ReadAndHandleFrames(k); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -115,7 +115,7 @@ func TestClientAgainstXNet(t *testing.T) {
 // A grpcStyleServer responds to each request with headers, data and trailers,
 // as a gRPC server does.
 type grpcStyleServer struct {
-	c             *h2lite.Conn
+	conn          *h2lite.Conn
 	headers       *h2lite.HeaderBlocks
 	body          []byte
 	receivedBytes int
@@ -137,21 +137,21 @@ func (a *grpcStyleServer) OnData(stream uint32, p []byte, end bool) error {
 }
 
 func (a *grpcStyleServer) reply(stream uint32) {
-	a.c.QueueHeaders(stream, a.headers, 0, false)
-	a.c.QueueData(stream, a.body, false)
-	a.c.QueueHeaders(stream, a.headers, 1, true)
+	a.conn.QueueHeaders(stream, a.headers, 0, false)
+	a.conn.QueueData(stream, a.body, false)
+	a.conn.QueueHeaders(stream, a.headers, 1, true)
 }
 
 // TestServerAgainstXNet runs the server against the x/net/http2 client, with
 // many concurrent responses that together exceed a 64 KiB connection window.
 func TestServerAgainstXNet(t *testing.T) {
 	client, server := tcpPair(t)
-	a := &grpcStyleServer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
+	a := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
 		headers: h2lite.EncodeHeaders(
 			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {
-		for a.c.Step(a) == nil { //nolint:revive // until the connection closes
+		for a.conn.ReadAndHandleFrames(a) == nil { //nolint:revive // until the connection closes
 		}
 	}()
 	cc, err := (&http2.Transport{AllowHTTP: true}).NewClientConn(client)

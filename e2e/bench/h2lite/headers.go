@@ -9,7 +9,7 @@ import (
 // HeaderBlocks holds HPACK-encoded header blocks, in the order in which a
 // connection first sends them. It is immutable, so connections can share it.
 type HeaderBlocks struct {
-	firstUse, repeatUse, unindexed [][]byte
+	firstUseEncodings, repeatUseEncodings, unindexedEncodings [][]byte
 }
 
 // EncodeHeaders encodes each header list as one block. Names must be in lower
@@ -18,13 +18,13 @@ func EncodeHeaders(lists ...[]hpack.HeaderField) *HeaderBlocks {
 	var h HeaderBlocks
 	var b bytes.Buffer
 	enc := hpack.NewEncoder(&b)
-	for _, blocks := range []*[][]byte{&h.firstUse, &h.repeatUse} {
+	for _, blocks := range []*[][]byte{&h.firstUseEncodings, &h.repeatUseEncodings} {
 		for _, list := range lists {
 			*blocks = append(*blocks, encodeBlock(&b, enc, list, false))
 		}
 	}
 	for _, list := range lists {
-		h.unindexed = append(h.unindexed, encodeBlock(&b, hpack.NewEncoder(&b), list, true))
+		h.unindexedEncodings = append(h.unindexedEncodings, encodeBlock(&b, hpack.NewEncoder(&b), list, true))
 	}
 	return &h
 }
@@ -48,12 +48,12 @@ func (c *Conn) encodedBlock(h *HeaderBlocks, i int) []byte {
 		c.indexedBlocks = h
 	}
 	switch {
-	case c.indexedBlocks != h || i > c.blocksSent:
-		return h.unindexed[i]
-	case i == c.blocksSent:
-		c.blocksSent++
-		return h.firstUse[i]
+	case c.indexedBlocks != h || i > c.indexedBlocksSent:
+		return h.unindexedEncodings[i]
+	case i == c.indexedBlocksSent:
+		c.indexedBlocksSent++
+		return h.firstUseEncodings[i]
 	default:
-		return h.repeatUse[i]
+		return h.repeatUseEncodings[i]
 	}
 }

@@ -37,7 +37,7 @@ type Target struct {
 	// application has read a third of the window, as ztunnel does, and not as
 	// soon as data arrives. Unread streams then use up the connection window.
 	// This mode uses package hbonepeer and costs the client more CPU.
-	CreditWhenRead bool
+	GrantWindowOnRead bool
 }
 
 // h2Options returns the HTTP/2 options that ztunnel's HBONE client was observed
@@ -63,7 +63,7 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.CreditWhenRead {
+	if t.GrantWindowOnRead {
 		c, err := hbonepeer.NewClientConn(raw)
 		return &Conn{target: t, peerConn: c}, err
 	}
@@ -148,12 +148,12 @@ type Request struct {
 	WantBody []byte
 	// ReadRate limits how fast the response body is read, in bytes per second.
 	// Zero means no limit.
-	ReadRate int64
+	ReadBytesPerSecond int64
 }
 
 // Get returns a GET request for path that expects status 200 and a body of
 // length bytes.
-func (t Target) Get(path string, length int64) *Request {
+func (t Target) NewGetRequest(path string, length int64) *Request {
 	return t.newRequest("GET", path, 200, length, nil)
 }
 
@@ -162,24 +162,24 @@ const deniedBody = "RBAC: access denied"
 
 // DeniedPost returns a POST request for path that expects Envoy's response to
 // an RBAC denial.
-func (t Target) DeniedPost(path string) *Request {
+func (t Target) NewDeniedPostRequest(path string) *Request {
 	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
 // DeniedGet returns a GET request for path that expects Envoy's response to an
 // RBAC denial.
-func (t Target) DeniedGet(path string) *Request {
+func (t Target) NewDeniedGetRequest(path string) *Request {
 	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
 // Upload returns a POST request with a body of size bytes that expects the
 // backend's default response.
-func (t Target) Upload(size int64) *Request {
+func (t Target) NewUploadRequest(size int64) *Request {
 	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
 		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
 	return &Request{
 		Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
-		WantLength: backend.BodyLength,
+		WantLength: backend.DefaultBodyLength,
 	}
 }
 
@@ -222,7 +222,7 @@ func (t *Tunnel) Do(r *Request) error {
 
 // DoAndStall sends r and reads only the response headers, leaving the body
 // unread.
-func (t *Tunnel) DoAndStall(r *Request) error {
+func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
 	_, err := t.sendAndReadHeaders(r)
 	return err
 }
@@ -244,7 +244,7 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
 		n, err := t.stream.Read(t.buf[have:])
 		have += n
 		if err != nil {
-			return nil, fmt.Errorf("within the answer's head %q: %w", t.buf[:have], noEOF(err))
+			return nil, fmt.Errorf("within the answer's head %q: %w", t.buf[:have], eofAsUnexpected(err))
 		}
 		end = bytes.Index(t.buf[:have], crlfcrlf)
 	}
@@ -269,7 +269,7 @@ func (t *Tunnel) readBody(r *Request, first []byte) error {
 		got := bytes.Clone(first)
 		rest := make([]byte, r.WantLength-int64(len(first)))
 		if _, err := io.ReadFull(t.stream, rest); err != nil {
-			return fmt.Errorf("within the answer's body: %w", noEOF(err))
+			return fmt.Errorf("within the answer's body: %w", eofAsUnexpected(err))
 		}
 		if got = append(got, rest...); !bytes.Equal(got, r.WantBody) {
 			return fmt.Errorf("answer %q, want %q", got, r.WantBody)
@@ -286,10 +286,10 @@ func (t *Tunnel) readBody(r *Request, first []byte) error {
 		n, err := t.stream.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(n)
 		if err != nil {
-			return fmt.Errorf("%d bytes before the answer's end: %w", left, noEOF(err))
+			return fmt.Errorf("%d bytes before the answer's end: %w", left, eofAsUnexpected(err))
 		}
-		if r.ReadRate > 0 {
-			due := time.Duration(float64(r.WantLength-left) / float64(r.ReadRate) * float64(time.Second))
+		if r.ReadBytesPerSecond > 0 {
+			due := time.Duration(float64(r.WantLength-left) / float64(r.ReadBytesPerSecond) * float64(time.Second))
 			time.Sleep(due - time.Since(began))
 		}
 	}
@@ -306,7 +306,7 @@ func (t *Tunnel) Echo(message []byte) error {
 	}
 	got := t.buf[:len(message)]
 	if _, err := io.ReadFull(t.stream, got); err != nil {
-		return noEOF(err)
+		return eofAsUnexpected(err)
 	}
 	if !bytes.Equal(got, message) {
 		return fmt.Errorf("answer %q, want %q", got, message)
@@ -349,7 +349,7 @@ func ignoreBenignReset(err error) error {
 // Reset aborts the tunnel with the error code CANCEL.
 func (t *Tunnel) Reset() { t.stream.Reset(message.Cancel) }
 
-func noEOF(err error) error {
+func eofAsUnexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

@@ -13,9 +13,9 @@ import (
 // opens another HBONE connection when the existing ones are at their stream
 // limit.
 type Forwarder struct {
-	target   Target
-	listener net.Listener
-	serving  sync.WaitGroup
+	target     Target
+	listener   net.Listener
+	goroutines sync.WaitGroup
 
 	mu        sync.Mutex
 	conns     []*Conn
@@ -30,13 +30,13 @@ func NewForwarder(addr string, t Target) (*Forwarder, error) {
 		return nil, err
 	}
 	e := &Forwarder{target: t, listener: l}
-	e.serving.Go(func() {
+	e.goroutines.Go(func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return // the listener was closed
 			}
-			e.serving.Go(func() { e.forward(c) })
+			e.goroutines.Go(func() { e.forward(c) })
 		}
 	})
 	return e, nil
@@ -52,7 +52,7 @@ func (e *Forwarder) Close() {
 	conns := e.conns
 	e.mu.Unlock()
 	CloseAll(conns)
-	e.serving.Wait()
+	e.goroutines.Wait()
 }
 
 // Err returns the errors from all tunnels that could not be opened, or nil if

@@ -36,7 +36,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 			begun.Wait() // hold the connection until all are open
 			body, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close() // already read to EOF
-			if err != nil || len(body) != backend.BodyLength {
+			if err != nil || len(body) != backend.DefaultBodyLength {
 				t.Errorf("%d bytes, error %v", len(body), err)
 			}
 		})

@@ -35,7 +35,7 @@ func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 
 // HTTP2Denied returns an HTTP/2 request that expects Envoy's response to an
 // RBAC denial.
-func (t Target) HTTP2Denied(method, path string) *HTTP2Request {
+func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
 		WantLength: len(deniedBody),
@@ -73,7 +73,7 @@ type HTTP2Conn struct {
 	request      *HTTP2Request
 	nextStreamID uint32
 	openStreams  map[uint32]*streamState
-	onDone       func(*streamState)
+	onStreamDone func(*streamState)
 }
 
 // streamState tracks the response to one in-flight request.
@@ -81,7 +81,7 @@ type streamState struct {
 	startTime  time.Time
 	status     string
 	grpcStatus string
-	length     int
+	bodyLength int
 }
 
 // StartHTTP2 starts an HTTP/2 connection with prior knowledge in t, which must
@@ -107,15 +107,15 @@ func (c *HTTP2Conn) Do(m *HTTP2Request) error {
 	c.setRequest(m, func(*streamState) {})
 	c.startStream(&streamState{})
 	for len(c.openStreams) > 0 {
-		if err := c.Step(c); err != nil {
-			return fmt.Errorf("%s: %w", m.Name, noEOF(err))
+		if err := c.ReadAndHandleFrames(c); err != nil {
+			return fmt.Errorf("%s: %w", m.Name, eofAsUnexpected(err))
 		}
 	}
 	return nil
 }
 
 func (c *HTTP2Conn) setRequest(m *HTTP2Request, done func(*streamState)) {
-	c.request, c.onDone = m, done
+	c.request, c.onStreamDone = m, done
 }
 
 // startStream sends the current request on a new stream. It resets e and uses
@@ -157,7 +157,7 @@ func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 	if e == nil {
 		return fmt.Errorf("data on stream %d, which is not open", stream)
 	}
-	e.length += len(p)
+	e.bodyLength += len(p)
 	if end {
 		return c.finishStream(stream, e)
 	}
@@ -166,14 +166,14 @@ func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 
 func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	m := c.request
-	if e.status != m.WantStatus || e.length != m.WantLength || e.grpcStatus != m.WantGRPCStatus {
-		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.length) + " bytes and grpc-status " +
+	if e.status != m.WantStatus || e.bodyLength != m.WantLength || e.grpcStatus != m.WantGRPCStatus {
+		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.bodyLength) + " bytes and grpc-status " +
 			strconv.Quote(e.grpcStatus) +
 			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantLength) + " and " +
 			strconv.Quote(m.WantGRPCStatus))
 	}
 	delete(c.openStreams, stream)
-	c.onDone(e)
+	c.onStreamDone(e)
 	return nil
 }
 
@@ -190,11 +190,11 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Reques
 // RunStreamLoop runs a closed loop of m on the HTTP/2 connections inners. The
 // parameter each is the number of streams that every connection keeps in
 // flight.
-func RunStreamLoop(ctx context.Context, inners []*HTTP2Conn, each int, m *HTTP2Request, w Window) (*Result, error) {
-	run := newRun()
-	for _, c := range inners {
+func RunStreamLoop(ctx context.Context, http2Conns []*HTTP2Conn, each int, m *HTTP2Request, w MeasurementWindow) (*Result, error) {
+	run := newLoadRun()
+	for _, c := range http2Conns {
 		c.setRequest(m, func(e *streamState) {
-			run.record(&run.latency, time.Since(e.startTime))
+			run.recordIfMeasuring(&run.latency, time.Since(e.startTime))
 			if run.isRunning() {
 				c.startStream(e)
 			}
@@ -204,8 +204,8 @@ func RunStreamLoop(ctx context.Context, inners []*HTTP2Conn, each int, m *HTTP2R
 		}
 		run.workers.Go(func() {
 			for len(c.openStreams) > 0 {
-				if err := c.Step(c); err != nil {
-					run.fail(fmt.Errorf("%s: %w", m.Name, noEOF(err)))
+				if err := c.ReadAndHandleFrames(c); err != nil {
+					run.fail(fmt.Errorf("%s: %w", m.Name, eofAsUnexpected(err)))
 					return
 				}
 			}

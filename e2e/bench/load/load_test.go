@@ -47,7 +47,7 @@ func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Con
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { load.CloseAll(cs) })
-	ts, err := load.OpenTunnels(ctx, cs, each, target.Get("/", backend.BodyLength))
+	ts, err := load.OpenTunnels(ctx, cs, each, target.NewGetRequest("/", backend.DefaultBodyLength))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,8 +58,8 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
 	before := b.Requests()
-	r, err := load.RunClosedLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength),
-		load.Window{Duration: 300 * time.Millisecond})
+	r, err := load.RunClosedLoop(context.Background(), tunnels, target.NewGetRequest("/", backend.DefaultBodyLength),
+		load.MeasurementWindow{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,12 +79,12 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 func TestOpenLoopKeepsItsRate(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
-	r, err := load.RunOpenLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength), 1000,
-		load.Window{Warmup: 100 * time.Millisecond, Duration: time.Second})
+	r, err := load.RunOpenLoop(context.Background(), tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), 1000,
+		load.MeasurementWindow{Warmup: 100 * time.Millisecond, Duration: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rate := r.Rate(); rate < 950 || rate > 1050 {
+	if rate := r.RequestsPerSecond(); rate < 950 || rate > 1050 {
 		t.Errorf("%.0f requests per second, want 1000; late p50 %v", rate, r.ScheduleDelay.Quantile(0.5))
 	}
 }
@@ -95,12 +95,12 @@ func TestOpenLoopKeepsItsRate(t *testing.T) {
 func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
-	slow := target.Get("/bytes/20000", 20000)
-	slow.ReadRate = 100_000 // 200 ms, or four request intervals
+	slow := target.NewGetRequest("/bytes/20000", 20000)
+	slow.ReadBytesPerSecond = 100_000 // 200 ms, or four request intervals
 	// After the warm-up, every request has been queued, no matter how few
 	// complete on a busy machine.
 	r, err := load.RunOpenLoop(context.Background(), tunnels, slow, 20,
-		load.Window{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
+		load.MeasurementWindow{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,8 +112,8 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 1, 0)
-	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.Get("/", backend.BodyLength),
-		load.Window{Duration: 200 * time.Millisecond})
+	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.NewGetRequest("/", backend.DefaultBodyLength),
+		load.MeasurementWindow{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestEchoLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 	r, err := load.RunEchoLoop(context.Background(), tunnels, backend.EchoMessage(),
-		load.Window{Duration: 200 * time.Millisecond})
+		load.MeasurementWindow{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,12 +143,12 @@ func TestBackendRequiresHeader(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
 	b.RequireHeader("x-added: yes")
-	with := target.Get("/", backend.BodyLength)
+	with := target.NewGetRequest("/", backend.DefaultBodyLength)
 	with.AddHeader("x-added: yes")
 	if err := errors.Join(tunnels[0].Do(with), b.Err()); err != nil {
 		t.Error(err)
 	}
-	if tunnels[0].Do(target.Get("/", backend.BodyLength)) == nil || b.Err() == nil {
+	if tunnels[0].Do(target.NewGetRequest("/", backend.DefaultBodyLength)) == nil || b.Err() == nil {
 		t.Error("a request without the field is answered")
 	}
 }
@@ -157,7 +157,7 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
 	for _, r := range []*load.Request{
-		target.Upload(0), target.Upload(1), target.Upload(3 << 20), target.Get("/", backend.BodyLength),
+		target.NewUploadRequest(0), target.NewUploadRequest(1), target.NewUploadRequest(3 << 20), target.NewGetRequest("/", backend.DefaultBodyLength),
 	} {
 		if err := tunnels[0].Do(r); err != nil {
 			t.Error(err)
@@ -170,8 +170,8 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 
 func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	target, b := startBackend(t)
-	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.Get("/", backend.BodyLength),
-		load.Window{Duration: 300 * time.Millisecond})
+	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.NewGetRequest("/", backend.DefaultBodyLength),
+		load.MeasurementWindow{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,8 +184,8 @@ func TestConnectionChurnDialsPerRequest(t *testing.T) {
 func TestRunOnceReadsWholeBodies(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 2)
-	r, err := load.RunOnce(context.Background(), tunnels, target.Get("/bytes/3000000", 3_000_000),
-		load.Window{Duration: 10 * time.Second})
+	r, err := load.RunOncePerTunnel(context.Background(), tunnels, target.NewGetRequest("/bytes/3000000", 3_000_000),
+		load.MeasurementWindow{Duration: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,15 +197,15 @@ func TestRunOnceReadsWholeBodies(t *testing.T) {
 func TestWrongResponseFailsRun(t *testing.T) {
 	target, _ := startBackend(t)
 	for name, r := range map[string]*load.Request{
-		"length": target.Get("/", 499),
-		"status": {Raw: target.Get("/", 500).Raw, WantStatus: 403, WantLength: 500},
+		"length": target.NewGetRequest("/", 499),
+		"status": {Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 403, WantLength: 500},
 		"content": {
-			Raw: target.Get("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied"),
+			Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, tunnels := dialTunnels(t, target, 1, 1)
-			_, err := load.RunClosedLoop(context.Background(), tunnels, r, load.Window{Duration: 10 * time.Second})
+			_, err := load.RunClosedLoop(context.Background(), tunnels, r, load.MeasurementWindow{Duration: 10 * time.Second})
 			if err == nil || !strings.Contains(err.Error(), "answer") {
 				t.Errorf("error %v; want one about the answer", err)
 			}
@@ -236,7 +236,7 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 	conns, _ := dialTunnels(t, target, 2, 0)
 	for _, m := range []*load.HTTP2Request{
 		target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize),
-		target.HTTP2Get("/", backend.BodyLength),
+		target.HTTP2Get("/", backend.DefaultBodyLength),
 	} {
 		t.Run(m.Name, func(t *testing.T) {
 			inners, err := load.OpenHTTP2Conns(context.Background(), conns, 2, m)
@@ -245,7 +245,7 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 			}
 			before := b.Requests()
 			r, err := load.RunStreamLoop(context.Background(), inners, 25, m,
-				load.Window{Duration: 200 * time.Millisecond})
+				load.MeasurementWindow{Duration: 200 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -267,7 +267,7 @@ func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
 	short := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize-1)
 	status := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 	status.WantGRPCStatus = "7"
-	for _, m := range []*load.HTTP2Request{short, status, target.HTTP2Denied("GET", "/")} {
+	for _, m := range []*load.HTTP2Request{short, status, target.NewDeniedHTTP2Request("GET", "/")} {
 		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil ||
 			!strings.Contains(err.Error(), "answer 200") {
 			t.Errorf("error %v; want one about the answer", err)

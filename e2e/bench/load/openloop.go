@@ -13,18 +13,18 @@ import (
 // intervals and are assigned to the tunnels round-robin. A tunnel that is still
 // busy sends its next request late, and the latency is measured from the time
 // the request was due.
-func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w Window) (*Result, error) {
+func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w MeasurementWindow) (*Result, error) {
 	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Do(r) })
 }
 
 // RunOpenEchoLoop is like [RunOpenLoop], but sends message to the TCP echo
 // service.
-func RunOpenEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w Window) (*Result, error) {
+func RunOpenEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w MeasurementWindow) (*Result, error) {
 	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
-func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w Window, do func(*Tunnel) error) (*Result, error) {
-	run := newRun()
+func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, do func(*Tunnel) error) (*Result, error) {
+	run := newLoadRun()
 	// The run fails if a tunnel falls so far behind that its queue overflows.
 	const maxBacklog = 1024
 	queues := make([]chan time.Time, len(tunnels))
@@ -34,12 +34,12 @@ func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w Window, do fun
 		run.startWorker(func() error {
 			due, ok := <-queue
 			if !ok {
-				return errStopped
+				return errRunStopped
 			}
 			if err := do(t); err != nil {
 				return err
 			}
-			run.record(&run.latency, time.Since(due))
+			run.recordIfMeasuring(&run.latency, time.Since(due))
 			return nil
 		})
 	}
@@ -60,7 +60,7 @@ func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w Window, do fun
 // round-robin, at the given rate per second. It sleeps in the kernel on a
 // dedicated thread, because the Go runtime's timers have only epoll's
 // millisecond resolution when the process is otherwise idle.
-func scheduleRequests(run *runState, queues []chan time.Time, rate int) error {
+func scheduleRequests(run *loadRun, queues []chan time.Time, rate int) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	// Reduce the kernel's timer slack from its default of 50 µs. A failure is
@@ -72,7 +72,7 @@ func scheduleRequests(run *runState, queues []chan time.Time, rate int) error {
 		for {
 			left := time.Until(due)
 			if left <= 0 {
-				run.record(&run.scheduleDelay, -left)
+				run.recordIfMeasuring(&run.scheduleDelay, -left)
 				break
 			}
 			ts := unix.NsecToTimespec(int64(left))

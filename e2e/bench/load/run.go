@@ -12,7 +12,7 @@ import (
 )
 
 // A Window defines the warm-up period and the measurement period of a run.
-type Window struct {
+type MeasurementWindow struct {
 	Warmup   time.Duration // load time before the measurement
 	Duration time.Duration
 	// OnStart and OnEnd, if non-nil, are called at the start and the end of the
@@ -38,7 +38,7 @@ type Distribution interface {
 }
 
 // Rate returns the number of requests per second.
-func (r *Result) Rate() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
+func (r *Result) RequestsPerSecond() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
 
 const (
 	phaseWarmup = iota
@@ -47,7 +47,7 @@ const (
 )
 
 // runState is the state that the goroutines of one run share.
-type runState struct {
+type loadRun struct {
 	phase         atomic.Int32
 	latency       Histogram
 	scheduleDelay Histogram
@@ -55,18 +55,18 @@ type runState struct {
 	workers       sync.WaitGroup
 }
 
-func newRun() *runState { return &runState{firstErr: make(chan error, 1)} }
+func newLoadRun() *loadRun { return &loadRun{firstErr: make(chan error, 1)} }
 
-func (r *runState) fail(err error) {
+func (r *loadRun) fail(err error) {
 	select {
 	case r.firstErr <- err:
 	default:
 	}
 }
 
-func (r *runState) isRunning() bool { return r.phase.Load() != phaseStopped }
+func (r *loadRun) isRunning() bool { return r.phase.Load() != phaseStopped }
 
-func (r *runState) record(h *Histogram, d time.Duration) {
+func (r *loadRun) recordIfMeasuring(h *Histogram, d time.Duration) {
 	if r.phase.Load() == phaseMeasuring {
 		h.Add(d)
 	}
@@ -74,11 +74,11 @@ func (r *runState) record(h *Histogram, d time.Duration) {
 
 // startWorker starts a goroutine that calls step repeatedly until the run stops
 // or step fails.
-func (r *runState) startWorker(step func() error) {
+func (r *loadRun) startWorker(step func() error) {
 	r.workers.Go(func() {
 		for r.isRunning() {
 			if err := step(); err != nil {
-				if r.isRunning() || !errors.Is(err, errStopped) {
+				if r.isRunning() || !errors.Is(err, errRunStopped) {
 					r.fail(err)
 				}
 				return
@@ -87,11 +87,11 @@ func (r *runState) startWorker(step func() error) {
 	})
 }
 
-var errStopped = errors.New("the run has stopped")
+var errRunStopped = errors.New("the run has stopped")
 
 // runPhases takes the run through its warm-up and measurement periods, waits
 // for the requests still in flight, and returns the result.
-func (r *runState) runPhases(ctx context.Context, w Window) (*Result, error) {
+func (r *loadRun) runPhases(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	err := r.wait(ctx, w.Warmup)
 	if w.OnStart != nil {
 		w.OnStart()
@@ -110,7 +110,7 @@ func (r *runState) runPhases(ctx context.Context, w Window) (*Result, error) {
 		errors.Join(err, r.waitForWorkers())
 }
 
-func (r *runState) wait(ctx context.Context, d time.Duration) error {
+func (r *loadRun) wait(ctx context.Context, d time.Duration) error {
 	select {
 	case err := <-r.firstErr:
 		return err
@@ -123,7 +123,7 @@ func (r *runState) wait(ctx context.Context, d time.Duration) error {
 
 // waitForWorkers waits up to RequestTimeout for the workers to exit. It returns
 // an error if they do not or if a worker has failed.
-func (r *runState) waitForWorkers() error {
+func (r *loadRun) waitForWorkers() error {
 	ended := make(chan struct{})
 	go func() {
 		r.workers.Wait()
@@ -144,27 +144,27 @@ func (r *runState) waitForWorkers() error {
 
 // RunClosedLoop runs a closed loop in which every tunnel sends r again as soon
 // as it has received the response.
-func RunClosedLoop(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
+func RunClosedLoop(ctx context.Context, tunnels []*Tunnel, r *Request, w MeasurementWindow) (*Result, error) {
 	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Do(r) })
 }
 
 // RunEchoLoop runs a closed loop in which every tunnel sends message again as
 // soon as it has been echoed.
-func RunEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, w Window) (*Result, error) {
+func RunEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, w MeasurementWindow) (*Result, error) {
 	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
 // closedLoop calls do repeatedly for each of clients, in one goroutine per
 // client, and records the latency of each call.
-func closedLoop[C any](ctx context.Context, clients []C, w Window, do func(C) error) (*Result, error) {
-	run := newRun()
+func closedLoop[C any](ctx context.Context, clients []C, w MeasurementWindow, do func(C) error) (*Result, error) {
+	run := newLoadRun()
 	for _, c := range clients {
 		run.startWorker(func() error {
 			began := time.Now()
 			if err := do(c); err != nil {
 				return err
 			}
-			run.record(&run.latency, time.Since(began))
+			run.recordIfMeasuring(&run.latency, time.Since(began))
 			return nil
 		})
 	}
@@ -174,10 +174,10 @@ func closedLoop[C any](ctx context.Context, clients []C, w Window, do func(C) er
 // RunTunnelChurn runs a closed loop in which every request uses a new tunnel:
 // it sends CONNECT, sends r, and closes both directions. The parameter each is
 // the number of concurrent tunnels per connection.
-func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w Window) (*Result, error) {
-	run := newRun()
+func RunTunnelChurn(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request, w MeasurementWindow) (*Result, error) {
+	run := newLoadRun()
 	for _, c := range conns {
-		for range each {
+		for range tunnelsPerConn {
 			run.startWorker(func() error {
 				began := time.Now()
 				t, err := c.OpenTunnel()
@@ -187,7 +187,7 @@ func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w 
 				if err := errors.Join(t.Do(r), t.Close()); err != nil {
 					return err
 				}
-				run.record(&run.latency, time.Since(began))
+				run.recordIfMeasuring(&run.latency, time.Since(began))
 				return nil
 			})
 		}
@@ -198,7 +198,7 @@ func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w 
 // RunConnectionChurn runs a closed loop in which every request uses a new TLS
 // connection: it performs the handshake, sends CONNECT, sends r, and closes the
 // tunnel and the connection. It keeps concurrency requests in flight.
-func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *Request, w Window) (*Result, error) {
+func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *Request, w MeasurementWindow) (*Result, error) {
 	return closedLoop(ctx, make([]struct{}, concurrency), w, func(struct{}) error {
 		c, err := Dial(ctx, target)
 		if err != nil {
@@ -215,8 +215,8 @@ func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *
 
 // RunOnce sends r once on every tunnel, concurrently, and reads the responses.
 // There is no warm-up, and w.Duration is used as a timeout.
-func RunOnce(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
-	run := newRun()
+func RunOncePerTunnel(ctx context.Context, tunnels []*Tunnel, r *Request, w MeasurementWindow) (*Result, error) {
+	run := newLoadRun()
 	run.phase.Store(phaseMeasuring)
 	if w.OnStart != nil {
 		w.OnStart()
@@ -233,7 +233,7 @@ func RunOnce(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Res
 				run.fail(err)
 				return
 			}
-			run.record(&run.latency, time.Since(began))
+			run.recordIfMeasuring(&run.latency, time.Since(began))
 		})
 	}
 	run.workers.Wait()
@@ -273,24 +273,24 @@ const setupConcurrency = 4
 
 // OpenTunnels opens tunnels on all of conns and sends r once on every tunnel, a
 // few at a time. The parameter each is the number of tunnels per connection.
-func OpenTunnels(ctx context.Context, conns []*Conn, each int, r *Request) ([]*Tunnel, error) {
-	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
+func OpenTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request) ([]*Tunnel, error) {
+	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
 }
 
 // OpenEchoTunnels is like [OpenTunnels], but sends message to the TCP echo
 // service.
-func OpenEchoTunnels(ctx context.Context, conns []*Conn, each int, message []byte) ([]*Tunnel, error) {
-	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
+func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, message []byte) ([]*Tunnel, error) {
+	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
 }
 
 // openClients opens tunnels on all of conns, a few at a time, and returns the
 // result of calling client on every tunnel. The parameter each is the number of
 // tunnels per connection.
-func openClients[C any](ctx context.Context, conns []*Conn, each int, client func(*Tunnel) (C, error)) ([]C, error) {
+func openClients[C any](ctx context.Context, conns []*Conn, tunnelsPerConn int, client func(*Tunnel) (C, error)) ([]C, error) {
 	var mu sync.Mutex
-	all := make([]C, 0, len(conns)*each)
-	err := forEachLimited(ctx, conns, func(ctx context.Context, conn *Conn) error {
-		for range each {
+	all := make([]C, 0, len(conns)*tunnelsPerConn)
+	err := forEachConcurrently(ctx, conns, func(ctx context.Context, conn *Conn) error {
+		for range tunnelsPerConn {
 			t, err := conn.OpenTunnel()
 			if err != nil {
 				return err
@@ -312,13 +312,13 @@ func openClients[C any](ctx context.Context, conns []*Conn, each int, client fun
 }
 
 // SendOnEach sends r once on every tunnel, a few at a time.
-func SendOnEach(ctx context.Context, tunnels []*Tunnel, r *Request) error {
-	return forEachLimited(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
+func SendOnEachTunnel(ctx context.Context, tunnels []*Tunnel, r *Request) error {
+	return forEachConcurrently(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
 }
 
 // forEachLimited calls f for each item, with at most setupConcurrency
 // concurrent calls. It stops at the first error.
-func forEachLimited[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
+func forEachConcurrently[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(setupConcurrency)
 	for _, item := range items {

@@ -32,7 +32,7 @@ type Wrk struct {
 	MinBodyLength int64
 	// InNamespace, if non-nil, calls f in the network namespace where wrk
 	// should run.
-	InNamespace func(f func() error) error
+	RunInNamespace func(f func() error) error
 }
 
 // wrkReportScript is a Lua script that makes wrk print its results as plain
@@ -46,7 +46,7 @@ end
 
 // Run runs wrk once for the warm-up and again for the measurement, because wrk
 // cannot exclude a warm-up period from its results.
-func (k Wrk) Run(ctx context.Context, w Window) (*Result, error) {
+func (k Wrk) Run(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	dir, err := os.MkdirTemp("", "wrk-")
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*
 		// saturated proxy would count as failures.
 		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s",
 		"-s", script, "-H", "Host: "+k.Host, k.URL)
-	inside := k.InNamespace
+	inside := k.RunInNamespace
 	if inside == nil {
 		inside = func(f func() error) error { return f() }
 	}

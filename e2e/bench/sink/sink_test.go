@@ -11,26 +11,26 @@ import (
 )
 
 func TestLinesCountsProcessOutput(t *testing.T) {
-	l, err := sink.NewLines()
+	l, err := sink.NewLineCounter()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "seq", "100000")
-	cmd.Stdout = l.File()
+	cmd.Stdout = l.PipeWriter()
 	if err := cmd.Run(); err != nil {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(5 * time.Second); l.Count() < 100_000 && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
-	if l.Count() != 100_000 || !strings.HasPrefix(l.Prefix(), "1\n2\n3\n") {
-		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.Prefix())
+	if l.Count() != 100_000 || !strings.HasPrefix(l.InitialOutput(), "1\n2\n3\n") {
+		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.InitialOutput())
 	}
 	l.Close()
 }
 
 func TestSpansCountsPostedSpans(t *testing.T) {
-	s, err := sink.NewSpans("127.0.0.1:0")
+	s, err := sink.NewSpanCounter("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,9 +22,9 @@ var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 // ClientPeers lists the identities of the client certificates that package
 // reference issues. The last ones have only a subject and no SANs.
 var ClientPeers = []authz.Peer{
-	{URISANs: []string{vocabulary[kindPrincipal][0]}},
-	{URISANs: []string{vocabulary[kindPrincipal][1], vocabulary[kindPrincipal][3]}},
-	{URISANs: []string{vocabulary[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"}, Subject: "CN=web,O=shop"},
+	{URISANs: []string{sampleValuesByKind[kindPrincipal][0]}},
+	{URISANs: []string{sampleValuesByKind[kindPrincipal][1], sampleValuesByKind[kindPrincipal][3]}},
+	{URISANs: []string{sampleValuesByKind[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"}, Subject: "CN=web,O=shop"},
 	{DNSSANs: []string{"web.example.com", "api.example.com"}},
 	{Subject: "CN=web,O=shop"},
 	{Subject: "CN=api"},
@@ -38,14 +38,14 @@ func mustParseAddrs(list ...string) []netip.Addr {
 	return all
 }
 
-func (w Generator) randomPort() uint16 { return pick(w, samplePorts) }
+func (w Generator) randomPort() uint16 { return pickRandom(w, samplePorts) }
 
 // randomProxyAddr returns an address and port that are valid in a PROXY header,
 // which means neither unspecified nor broadcast.
 func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {
-		if a := pick(w, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
+		if a := pickRandom(w, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
 			return netip.AddrPortFrom(a, w.randomPort())
 		}
 	}
@@ -53,30 +53,30 @@ func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 
 // Conn returns a random connection to the listener l, or to the TCP listener if
 // l is nil.
-func (w Generator) Conn(l *pair.Listener) *pair.Conn {
-	c := &pair.Conn{Listener: l}
+func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSpec {
+	c := &pair.ConnSpec{Listener: l}
 	if l != nil && l.UnixSocket {
 		return c
 	}
 	for {
-		c.Source, c.Destination = pick(w, loopbackAddrs), pick(w, loopbackAddrs)
+		c.Source, c.Destination = pickRandom(w, loopbackAddrs), pickRandom(w, loopbackAddrs)
 		if c.Source.Is6() == c.Destination.Is6() {
 			break
 		}
 	}
 	switch {
 	case l != nil && l.TLS:
-		if w.oneIn(6) {
+		if w.chanceOneIn(6) {
 			c.ServerName = ""
 		} else {
 			c.ServerName = w.randomServerName()
 		}
-		if !w.oneIn(4) {
-			client := pick(w, ClientPeers)
-			c.Client = &client
+		if !w.chanceOneIn(4) {
+			client := pickRandom(w, ClientPeers)
+			c.ClientCert = &client
 		}
-	case l == nil || w.oneIn(2):
-		v6 := w.oneIn(3)
+	case l == nil || w.chanceOneIn(2):
+		v6 := w.chanceOneIn(3)
 		c.ProxySource, c.ProxyDestination = w.randomProxyAddr(v6), w.randomProxyAddr(v6)
 	}
 	return c
@@ -84,6 +84,6 @@ func (w Generator) Conn(l *pair.Listener) *pair.Conn {
 
 // randomServerName returns a name that a TLS client can send as SNI.
 func (w Generator) randomServerName() string {
-	return pick(w, append(vocabulary[kindServerName], "b.example.com", "shop.example.co",
+	return pickRandom(w, append(sampleValuesByKind[kindServerName], "b.example.com", "shop.example.co",
 		"example.com.evil.example", "xample.com"))
 }

@@ -9,32 +9,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-const rounds = 400
+const generatedSetCount = 400
 
 // TestSetsCompile verifies that every generated set compiles, and that the sets
 // have at least one filter on average.
 func TestSetsCompile(t *testing.T) {
 	filters := 0
-	for i := range uint64(rounds) {
+	for i := range uint64(generatedSetCount) {
 		w := New(1, i)
 		network := i%5 == 0
-		s := w.RawSet(network)
+		s := w.RawRBACSet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.IstioSet(network); err != nil {
+			if s, err = w.IstioPolicySet(network); err != nil {
 				t.Fatalf("%d: %v", i, err)
 			}
 		}
-		if len(s.Filters) > pair.MaxFilters || s.Network != network {
-			t.Errorf("%d: %d filters, network %v", i, len(s.Filters), s.Network)
+		if len(s.Filters) > pair.MaxRBACFilters || s.IsNetworkFilter != network {
+			t.Errorf("%d: %d filters, network %v", i, len(s.Filters), s.IsNetworkFilter)
 		}
 		filters += len(s.Filters)
 		if _, err := s.Compile(); err != nil {
 			t.Errorf("%d: %v", i, err)
 		}
 	}
-	if filters < rounds {
-		t.Errorf("only %d filters in %d sets", filters, rounds)
+	if filters < generatedSetCount {
+		t.Errorf("only %d filters in %d sets", filters, generatedSetCount)
 	}
 }
 
@@ -44,10 +44,10 @@ func TestSameSeedSamePairs(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
 			w := New(3, i)
-			s := w.RawSet(false)
+			s := w.RawRBACSet(false)
 			var b []byte
-			for _, r := range w.Requests(s, 20) {
-				b = r.AppendWire(b, "0")
+			for _, r := range w.RandomRequests(s, 20) {
+				b = r.AppendHTTP1(b, "0")
 			}
 			return b
 		}
@@ -62,10 +62,10 @@ func TestSameSeedSamePairs(t *testing.T) {
 func TestRequestsAreWellFormed(t *testing.T) {
 	head := regexp.MustCompile(`\A[^ \r\n]+ [^ \r\n]+ HTTP/1\.1\r\n(?:[a-zA-Z_-]+: [^\r\n]*\r\n)+\r\n\z`)
 	repeated, odd := 0, 0
-	for i := range uint64(rounds) {
+	for i := range uint64(generatedSetCount) {
 		w := New(5, i)
-		for _, r := range w.Requests(w.RawSet(false), 10) {
-			wire := r.AppendWire(nil, "7")
+		for _, r := range w.RandomRequests(w.RawRBACSet(false), 10) {
+			wire := r.AppendHTTP1(nil, "7")
 			if !head.Match(wire) {
 				t.Fatalf("seed 5, stream %d: %q", i, wire)
 			}
@@ -91,16 +91,16 @@ func TestRequestsAreWellFormed(t *testing.T) {
 // their set, so that policies match neither too rarely nor too often.
 func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
-	for i := range uint64(rounds) {
+	for i := range uint64(generatedSetCount) {
 		w := New(9, i)
-		s := w.RawSet(false)
+		s := w.RawRBACSet(false)
 		compiled, err := s.Compile()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, r := range w.Requests(s, 10) {
-			c := w.Conn(&pair.Listeners[w.IntN(len(pair.Listeners))])
-			view, ok := r.View(c, 8080)
+		for _, r := range w.RandomRequests(s, 10) {
+			c := w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
+			view, ok := r.ToAuthzRequest(c, 8080)
 			if !ok {
 				continue
 			}
@@ -110,7 +110,7 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, f := range a.Filters {
-				if f.Policy != "" || f.ShadowPolicy != "" {
+				if f.MatchedPolicy != "" || f.ShadowPolicy != "" {
 					matched++
 					break
 				}

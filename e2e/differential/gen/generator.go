@@ -13,9 +13,9 @@ type Generator struct{ *rand.Rand }
 func New(seed, stream uint64) Generator { return Generator{rand.New(rand.NewPCG(seed, stream))} }
 
 // oneIn returns true with probability 1/n.
-func (w Generator) oneIn(n int) bool { return w.IntN(n) == 0 }
+func (w Generator) chanceOneIn(n int) bool { return w.IntN(n) == 0 }
 
-func pick[T any](w Generator, from []T) T { return from[w.IntN(len(from))] }
+func pickRandom[T any](w Generator, from []T) T { return from[w.IntN(len(from))] }
 
 // randomSlice returns the results of between lo and hi calls to element,
 // inclusive.
@@ -39,12 +39,12 @@ const (
 	kindServerName
 	kindClaim
 	kindSubject
-	numKinds
+	numValueKinds
 )
 
 // vocabulary holds, for each kind, the values that generated policies and
 // requests are built from.
-var vocabulary = [numKinds][]string{
+var sampleValuesByKind = [numValueKinds][]string{
 	kindHeaderValue: {
 		"a", "b", "ab", "admin", "Admin", "guest", "guest,admin", "a,b", "", "1", "2", "10", "-1", "+3", "a b", "é",
 		"x=1; y=2", "*", "[a]", "a.b",
@@ -81,8 +81,8 @@ var headerNames = []string{
 // randomWord returns a constant for a policy: a vocabulary word of kind k, or a
 // substring of one.
 func (w Generator) randomWord(k valueKind) string {
-	s := pick(w, vocabulary[k])
-	if w.oneIn(4) && len(s) > 1 {
+	s := pickRandom(w, sampleValuesByKind[k])
+	if w.chanceOneIn(4) && len(s) > 1 {
 		from := w.IntN(len(s))
 		s = validUTF8(s[from : from+1+w.IntN(len(s)-from)])
 	}

@@ -22,12 +22,12 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 
 // Requests returns n requests that are aimed at the boundaries of the policies
 // in s.
-func (w Generator) Requests(s *pair.Set, n int) []*pair.Request {
-	c := w.extractConstants(s)
+func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
+	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
 	for range n {
-		r := &pair.Request{HTTP: !s.Network, Principal: w.principalValue(c)}
-		if r.HTTP {
+		r := &pair.Request{IsHTTP: !s.IsNetworkFilter, Principal: w.principalValue(c)}
+		if r.IsHTTP {
 			w.fillHTTPRequest(c, r)
 		} else {
 			r.Principal = validUTF8(r.Principal) // sent as metadata, which must be UTF-8
@@ -37,37 +37,37 @@ func (w Generator) Requests(s *pair.Set, n int) []*pair.Request {
 	return all
 }
 
-func (w Generator) fillHTTPRequest(c *policyConstants, r *pair.Request) {
+func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
 	r.Method = w.methodValue(c)
 	r.Target = w.requestTarget(c)
-	r.Host = sanitizeHeaderValue(w.nearConstant(slices.Concat(c.headers[":authority"], c.headers["host"]), kindHost))
-	if w.oneIn(6) {
+	r.Host = sanitizeHeaderValue(w.valueNearLiteral(slices.Concat(c.headers[":authority"], c.headers["host"]), kindHost))
+	if w.chanceOneIn(6) {
 		r.Host = w.hostVariant(r.Host)
 	}
-	if !w.oneIn(20) {
+	if !w.chanceOneIn(20) {
 		r.Host = sanitizeHost(r.Host)
 	}
-	if w.oneIn(3) {
-		r.Claims = dropIfTooLarge(w.randomClaims(c))
+	if w.chanceOneIn(3) {
+		r.Claims = dropOversizedMetadata(w.randomClaims(c))
 	}
-	if w.oneIn(6) {
-		r.OtherMetadata = dropIfTooLarge(w.claimValue(c.claims[pair.OtherKey], 1))
+	if w.chanceOneIn(6) {
+		r.NonJWTMetadata = dropOversizedMetadata(w.claimValue(c.claims[pair.NonJWTMetadataKey], 1))
 	}
-	if w.oneIn(6) {
-		r.FilterStateAddress = pick(w, sampleAddrs).String()
+	if w.chanceOneIn(6) {
+		r.FilterStateAddress = pickRandom(w, sampleAddrs).String()
 	}
 	for _, name := range headerNames {
-		if name[0] != ':' && name != "host" && !w.oneIn(3) {
+		if name[0] != ':' && name != "host" && !w.chanceOneIn(3) {
 			w.addHeaderLines(c, r, name)
 		}
 	}
-	if w.oneIn(4) {
+	if w.chanceOneIn(4) {
 		list := randomSlice(w, 1, 3, func() string {
-			return pick(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"),
-				pick(w, sampleAddrs).String(), pick(w, sampleAddrs).String(), ""))
+			return pickRandom(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"),
+				pickRandom(w, sampleAddrs).String(), pickRandom(w, sampleAddrs).String(), ""))
 		})
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pick(w, []string{",", ", "})), " "),
+			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pickRandom(w, []string{",", ", "})), " "),
 		})
 	}
 	w.Shuffle(len(r.HeaderLines), func(i, j int) {
@@ -77,49 +77,49 @@ func (w Generator) fillHTTPRequest(c *policyConstants, r *pair.Request) {
 
 // addHeaderLines adds the named header to r if the policy set refers to it, and
 // occasionally otherwise. The header usually has one line, and rarely several.
-func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name string) {
+func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
-	if !referenced && !w.oneIn(10) ||
+	if !referenced && !w.chanceOneIn(10) ||
 		slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
 		return
 	}
 	n := 1
-	if w.oneIn(12) {
+	if w.chanceOneIn(12) {
 		n = 2 + w.IntN(2)
 	}
 	for range n {
 		spelled := name
-		if w.oneIn(4) {
+		if w.chanceOneIn(4) {
 			spelled = strings.ToUpper(name)
 		}
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: spelled, Value: sanitizeHeaderValue(w.nearConstant(values, kindHeaderValue)),
+			Name: spelled, Value: sanitizeHeaderValue(w.valueNearLiteral(values, kindHeaderValue)),
 		})
 	}
 }
 
 // nearConstant returns one of constants or a vocabulary word of kind k,
 // possibly with small mutations.
-func (w Generator) nearConstant(constants []string, k valueKind) string {
-	if len(constants) == 0 || w.oneIn(5) {
-		constants = vocabulary[k]
+func (w Generator) valueNearLiteral(constants []string, k valueKind) string {
+	if len(constants) == 0 || w.chanceOneIn(5) {
+		constants = sampleValuesByKind[k]
 	}
-	return w.mutate(pick(w, constants))
+	return w.mutateString(pickRandom(w, constants))
 }
 
-func (w Generator) principalValue(c *policyConstants) string {
-	if w.oneIn(5) {
+func (w Generator) principalValue(c *policyLiterals) string {
+	if w.chanceOneIn(5) {
 		return ""
 	}
-	return sanitizeHeaderValue(w.nearConstant(c.principals, kindPrincipal))
+	return sanitizeHeaderValue(w.valueNearLiteral(c.principals, kindPrincipal))
 }
 
 // methodValue returns a request method that contains only token characters (RFC
 // 9110, Section 5.6.2).
-func (w Generator) methodValue(c *policyConstants) string {
-	m := pick(w, vocabulary[kindMethod])
-	if from := c.headers[":method"]; len(from) > 0 && !w.oneIn(4) {
-		m = w.mutate(pick(w, from))
+func (w Generator) methodValue(c *policyLiterals) string {
+	m := pickRandom(w, sampleValuesByKind[kindMethod])
+	if from := c.headers[":method"]; len(from) > 0 && !w.chanceOneIn(4) {
+		m = w.mutateString(pickRandom(w, from))
 	}
 	m = strings.Map(func(c rune) rune {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("-._!", c) {
@@ -148,27 +148,27 @@ func sanitizeHost(s string) string {
 // hostVariant returns another spelling of the host s, which some
 // implementations treat as equivalent and others do not.
 func (w Generator) hostVariant(s string) string {
-	return pick(w, []string{
+	return pickRandom(w, []string{
 		s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"),
 		"x." + s, s + ":0",
 	})
 }
 
 // requestTarget returns a random path with an optional query.
-func (w Generator) requestTarget(c *policyConstants) string {
-	s := pick(w, vocabulary[kindPath])
-	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.oneIn(5) {
-		s = pick(w, from)
+func (w Generator) requestTarget(c *policyLiterals) string {
+	s := pickRandom(w, sampleValuesByKind[kindPath])
+	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.chanceOneIn(5) {
+		s = pickRandom(w, from)
 	}
-	for w.oneIn(2) {
+	for w.chanceOneIn(2) {
 		s = w.mutatePath(s)
 	}
-	if w.oneIn(6) {
-		s += "?" + pick(w, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
+	if w.chanceOneIn(6) {
+		s += "?" + pickRandom(w, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
 	}
 	// A request line cannot contain spaces or control characters, and Envoy's
 	// parser rejects unescaped non-ASCII bytes.
-	asIs := w.oneIn(40)
+	asIs := w.chanceOneIn(40)
 	b := make([]byte, 0, len(s))
 	for i := range len(s) {
 		switch c := s[i]; {
@@ -194,38 +194,38 @@ func (w Generator) mutatePath(s string) string {
 	slash := max(0, strings.LastIndexByte(s[:at], '/'))
 	switch w.IntN(12) {
 	case 0:
-		return s[:slash] + pick(w, []string{
+		return s[:slash] + pickRandom(w, []string{
 			"/", "/.", "/x/..", "/%2e", "/%2E%2e/x", `\`, "/;", "/..", "%2f", "%5C",
 		}) + s[slash:]
 	case 1:
 		if s != "" {
-			return s[:at] + fmt.Sprintf(pick(w, []string{"%%%02x", "%%%02X"}), s[at]) + s[at+1:]
+			return s[:at] + fmt.Sprintf(pickRandom(w, []string{"%%%02x", "%%%02X"}), s[at]) + s[at+1:]
 		}
 		return s
 	case 2:
-		return s + pick(w, []string{
+		return s + pickRandom(w, []string{
 			"/", ";x=1", ".", "%", "%2", "%zz", "%00", "%20", "#f", "%23", "%3f", "?", "//", "/.", "/..", "%252f", `\`,
 			"\xff", "=", "*",
 		})
 	case 3:
 		return fmt.Sprintf("%s%%%02x%s", s[:at], w.IntN(256), s[at:])
 	case 4:
-		return strings.ReplaceAll(s, "/", pick(w, []string{"//", "%2f", "%2F", `\`, "/./"}))
+		return strings.ReplaceAll(s, "/", pickRandom(w, []string{"//", "%2f", "%2F", `\`, "/./"}))
 	case 5:
 		return strings.ReplaceAll(s, "%", "%25")
 	}
-	return w.mutateOnce(s)
+	return w.mutateStringOnce(s)
 }
 
 // randomClaims returns a random JWT payload.
-func (w Generator) randomClaims(c *policyConstants) *structpb.Value {
+func (w Generator) randomClaims(c *policyLiterals) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
-		if len(c.claims[name]) > 0 || w.oneIn(3) {
+		if len(c.claims[name]) > 0 || w.chanceOneIn(3) {
 			fields[name] = w.claimValue(c.claims[name], 2)
 		}
 	}
-	if w.oneIn(20) {
+	if w.chanceOneIn(20) {
 		return w.claimValue(nil, 1)
 	}
 	return structpb.NewStructValue(&structpb.Struct{Fields: fields})
@@ -233,7 +233,7 @@ func (w Generator) randomClaims(c *policyConstants) *structpb.Value {
 
 // dropIfTooLarge returns v, or nil if v is too large to send to Envoy in a
 // header. The header_to_metadata filter accepts at most 8 KiB of base64.
-func dropIfTooLarge(v *structpb.Value) *structpb.Value {
+func dropOversizedMetadata(v *structpb.Value) *structpb.Value {
 	if proto.Size(v) > 6000 {
 		return nil
 	}
@@ -245,19 +245,19 @@ func (w Generator) claimValue(constants []string, depth int) *structpb.Value {
 	case n == 0:
 		return structpb.NewNullValue()
 	case n == 1:
-		return structpb.NewBoolValue(w.oneIn(2))
+		return structpb.NewBoolValue(w.chanceOneIn(2))
 	case n == 2:
-		return structpb.NewNumberValue(pick(w, sampleNumbers) + pick(w, []float64{0, 0, 0.25}))
+		return structpb.NewNumberValue(pickRandom(w, sampleNumbers) + pickRandom(w, []float64{0, 0, 0.25}))
 	case depth > 0 && n < 5:
 		return structpb.NewListValue(&structpb.ListValue{
 			Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) }),
 		})
 	case depth > 0 && n == 5:
 		fields := map[string]*structpb.Value{}
-		for _, name := range randomSlice(w, 0, 3, func() string { return pick(w, claimNames) }) {
+		for _, name := range randomSlice(w, 0, 3, func() string { return pickRandom(w, claimNames) }) {
 			fields[name] = w.claimValue(constants, depth-1)
 		}
 		return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 	}
-	return structpb.NewStringValue(validUTF8(w.nearConstant(constants, kindClaim)))
+	return structpb.NewStringValue(validUTF8(w.valueNearLiteral(constants, kindClaim)))
 }

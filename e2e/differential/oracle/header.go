@@ -74,11 +74,11 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	}
 	invert := m.GetInvertMatch()
 	// The matcher only has to possibly match.
-	if certain == invert && w.exceptions&HostCase != 0 && (name == ":authority" || name == "host") {
-		m = caseInsensitive(m)
+	if certain == invert && w.deviations&DeviationHostCase != 0 && (name == ":authority" || name == "host") {
+		m = caseInsensitiveMatcher(m)
 	}
 	test := func(v string) bool { return matchHeaderValue(m, v) != invert }
-	if w.exceptions&RepeatedHeader == 0 || len(values) == 1 {
+	if w.deviations&DeviationRepeatedHeader == 0 || len(values) == 1 {
 		if slices.Contains(InlineHeaders, name) {
 			values = []string{joinHeaderValues(name, values)}
 		}
@@ -124,7 +124,7 @@ func matchHeaderValue(m *routev3.HeaderMatcher, v string) bool {
 }
 
 // caseInsensitive returns a copy of the host matcher m that ignores case.
-func caseInsensitive(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
+func caseInsensitiveMatcher(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	m = proto.Clone(m).(*routev3.HeaderMatcher)
 	matcher := &matcherv3.StringMatcher{IgnoreCase: true}
 	switch match := m.GetHeaderMatchSpecifier().(type) {

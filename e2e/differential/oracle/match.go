@@ -57,33 +57,33 @@ var regexCache sync.Map // maps string to *regexp.Regexp
 // U+00FF. RE2 folds only ASCII in that mode, so under (?i) non-ASCII bytes are
 // mapped to private-use runes, which have no case.
 func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
-	high := rune(0)
+	runeOffset := rune(0)
 	expr, fold := strings.CutPrefix(m.GetRegex(), "(?i)")
 	if fold {
-		high = privateUseBase
-		expr = "(?i)" + privateEscapes.Replace(expr)
+		runeOffset = privateUseRuneBase
+		expr = "(?i)" + privateUseEscapeReplacer.Replace(expr)
 	}
 	re, ok := regexCache.Load(m.GetRegex())
 	if !ok {
-		re, _ = regexCache.LoadOrStore(m.GetRegex(), regexp.MustCompile(`\A(?:`+decodeLatin1(expr, high)+`)\z`))
+		re, _ = regexCache.LoadOrStore(m.GetRegex(), regexp.MustCompile(`\A(?:`+decodeLatin1(expr, runeOffset)+`)\z`))
 	}
-	return re.(*regexp.Regexp).MatchString(decodeLatin1(v, high))
+	return re.(*regexp.Regexp).MatchString(decodeLatin1(v, runeOffset))
 }
 
-const privateUseBase = 0xe000
+const privateUseRuneBase = 0xe000
 
 // privateEscapes rewrites the escapes that package gen uses for non-ASCII
 // characters to the private-use range.
-var privateEscapes = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
+var privateUseEscapeReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
 // decodeLatin1 converts each byte of s to a rune, and adds high to the runes
 // above ASCII.
-func decodeLatin1(s string, high rune) string {
+func decodeLatin1(s string, runeOffset rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {
 		if all[i] = rune(s[i]); s[i] >= 0x80 {
-			all[i] += high
+			all[i] += runeOffset
 		}
 	}
 	return string(all)
@@ -103,12 +103,12 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	prefix := netip.MustParseAddr(m.GetAddressPrefix())
 	bits := min(int(m.GetPrefixLen().GetValue()), prefix.BitLen())
 	rng := netip.PrefixFrom(prefix, bits).Masked()
-	return rng.Contains(addr) || w.exceptions&MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
+	return rng.Contains(addr) || w.deviations&DeviationMappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
 // matchUnknownAddr returns the result of matching an unknown address or port.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
-	return w.exceptions&UnknownAddress != 0 && !certain
+	return w.deviations&DeviationUnknownAddress != 0 && !certain
 }
 
 func (w *evaluator) matchPortRange(from, to int32, certain bool) bool {
@@ -123,7 +123,7 @@ func (w *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 	if w.Peer == nil {
 		// The connection has no TLS, or TLS without a client certificate. In
 		// the second case, Envoy sees a peer without names.
-		return w.Scheme == "https" && w.exceptions&NoCertificate == 0 &&
+		return w.Scheme == "https" && w.deviations&DeviationNoCertificate == 0 &&
 			(m.GetPrincipalName() == nil || matchString(m.GetPrincipalName(), ""))
 	}
 	if m.GetPrincipalName() == nil {

@@ -20,7 +20,7 @@ import (
 )
 
 // An Exception is a bit set of deliberate differences between authz and Envoy.
-type Exception uint8
+type EnvoyDeviation uint8
 
 // The deliberate differences. The package documentation of authz explains the
 // reasons.
@@ -29,43 +29,43 @@ const (
 	// request, every line must match. To deny it, one line or the joined list
 	// must match. Envoy accepts a match on any line, and sees only the joined
 	// list for [InlineHeaders].
-	RepeatedHeader Exception = 1 << iota
+	DeviationRepeatedHeader EnvoyDeviation = 1 << iota
 	// UnknownAddress treats an unknown address as inside every range that
 	// denies a request, and outside every range that allows it.
-	UnknownAddress
+	DeviationUnknownAddress
 	// NoCertificate treats a TLS client without a certificate as
 	// unauthenticated.
-	NoCertificate
+	DeviationNoCertificate
 	// MappedAddress lets an IPv4-mapped IPv6 address, such as ::ffff:10.0.0.1,
 	// possibly match as the IPv4 address too. Envoy matches it only against
 	// IPv6 ranges, although the sender of x-forwarded-for can choose either
 	// form.
-	MappedAddress
+	DeviationMappedAddress
 	// HostCase ignores the case of a host wherever a possible match is
 	// sufficient, even if the matcher is case-sensitive.
-	HostCase
+	DeviationHostCase
 	// ForwardedAddress makes a DENY on remote_ip also match the peer's address
 	// when x-forwarded-for names another client.
-	ForwardedAddress
+	DeviationForwardedAddress
 
 	// AllExceptions enables every exception, which gives the behavior of authz.
-	AllExceptions = RepeatedHeader | UnknownAddress | NoCertificate | MappedAddress | HostCase | ForwardedAddress
+	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate | DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
 )
 
 // ExceptionNames maps each exception to a short description.
-var ExceptionNames = map[Exception]string{
-	RepeatedHeader:   "a header on several lines",
-	UnknownAddress:   "an address that is not known",
-	NoCertificate:    "a TLS client without a certificate",
-	MappedAddress:    "an IPv4 address in IPv6 form",
-	HostCase:         "the letters of a host",
-	ForwardedAddress: "the peer behind x-forwarded-for",
+var DeviationNames = map[EnvoyDeviation]string{
+	DeviationRepeatedHeader:   "a header on several lines",
+	DeviationUnknownAddress:   "an address that is not known",
+	DeviationNoCertificate:    "a TLS client without a certificate",
+	DeviationMappedAddress:    "an IPv4 address in IPv6 form",
+	DeviationHostCase:         "the letters of a host",
+	DeviationForwardedAddress: "the peer behind x-forwarded-for",
 }
 
 // Decide returns the outcome of the filter chain s for r, with the exceptions
 // in with enabled. With no exceptions, the outcome is Envoy's.
-func Decide(s *pair.Set, r *authz.Request, with Exception) pair.Outcome {
-	a := pair.Outcome{Allowed: true}
+func Decide(s *pair.PolicySet, r *authz.Request, with EnvoyDeviation) pair.ChainOutcome {
+	a := pair.ChainOutcome{Allowed: true}
 	last := 0
 	for i, f := range s.Filters {
 		last = i
@@ -77,22 +77,22 @@ func Decide(s *pair.Set, r *authz.Request, with Exception) pair.Outcome {
 			continue
 		}
 		policy, result := evaluateRules(f.Rules, r, with)
-		if result == denied {
+		if result == resultDenied {
 			if policy == "" {
 				policy = "none"
 			}
-			a.Allowed, a.Details = false, "rbac_access_denied_matched_policy["+strings.Map(replaceSpace, policy)+"]"
+			a.Allowed, a.ResponseCodeDetails = false, "rbac_access_denied_matched_policy["+strings.Map(whitespaceToUnderscore, policy)+"]"
 			break
 		}
-		out.Policy, out.Result = policy, result
+		out.MatchedPolicy, out.Result = policy, result
 	}
-	a.ClearUnobservable(last, s.Network)
+	a.ClearUnobservable(last, s.IsNetworkFilter)
 	return a
 }
 
-const allowed, denied = "allowed", "denied"
+const resultAllowed, resultDenied = "allowed", "denied"
 
-func replaceSpace(c rune) rune {
+func whitespaceToUnderscore(c rune) rune {
 	if c < 0x80 && strings.ContainsRune(" \t\n\v\f\r", c) {
 		return '_'
 	}
@@ -102,7 +102,7 @@ func replaceSpace(c rune) rune {
 // evaluateRules evaluates the policies of rules in name order. It returns the
 // name of the first matching policy, if any, and the result "allowed" or
 // "denied".
-func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy, result string) {
+func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with EnvoyDeviation) (policy, result string) {
 	certain := rules.GetAction() == rbacv3.RBAC_ALLOW
 	w := evaluator{r, with, !certain}
 	for _, name := range slices.Sorted(maps.Keys(rules.GetPolicies())) {
@@ -114,15 +114,15 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy
 				return w.matchPrincipal(m, certain)
 			}) {
 			if rules.GetAction() == rbacv3.RBAC_DENY {
-				return name, denied
+				return name, resultDenied
 			}
-			return name, allowed
+			return name, resultAllowed
 		}
 	}
 	if rules.GetAction() == rbacv3.RBAC_ALLOW {
-		return "", denied
+		return "", resultDenied
 	}
-	return "", allowed
+	return "", resultAllowed
 }
 
 // An evaluator matches one request with a set of exceptions enabled. The
@@ -131,8 +131,8 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy
 // possible match is sufficient. Without exceptions, certain has no effect.
 type evaluator struct {
 	*authz.Request
-	exceptions     Exception
-	notAllowAction bool // the action is DENY or LOG
+	deviations  EnvoyDeviation
+	isDenyOrLog bool // the action is DENY or LOG
 }
 
 func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
@@ -200,7 +200,7 @@ func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 	case *rbacv3.Principal_DirectRemoteIp:
 		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
 	case *rbacv3.Principal_RemoteIp:
-		also := w.notAllowAction && !certain && w.exceptions&ForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
+		also := w.isDenyOrLog && !certain && w.deviations&DeviationForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
 		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
 	case *rbacv3.Principal_Authenticated_:
 		return w.matchAuthenticated(m.Authenticated)

@@ -14,14 +14,14 @@ import (
 // oracle with all exceptions agrees with authz, and that each exception changes
 // at least one outcome.
 func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
-	changed := map[oracle.Exception]int{}
+	changed := map[oracle.EnvoyDeviation]int{}
 	for i := range uint64(3000) {
 		w := gen.New(11, i)
 		network := i%7 == 0
-		s := w.RawSet(network)
+		s := w.RawRBACSet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.IstioSet(network); err != nil {
+			if s, err = w.IstioPolicySet(network); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -29,14 +29,14 @@ func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var c *pair.Conn
+		var c *pair.ConnSpec
 		if network {
-			c = w.Conn(nil)
+			c = w.RandomConn(nil)
 		} else {
-			c = w.Conn(&pair.Listeners[w.IntN(len(pair.Listeners))])
+			c = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
 		}
-		for _, r := range w.Requests(s, 10) {
-			view, ok := r.View(c, 8080)
+		for _, r := range w.RandomRequests(s, 10) {
+			view, ok := r.ToAuthzRequest(c, 8080)
 			if !ok {
 				continue
 			}
@@ -44,25 +44,25 @@ func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := oracle.Decide(s, view, oracle.AllExceptions)
+			all := oracle.Decide(s, view, oracle.AllDeviations)
 			if ours != all {
 				t.Fatalf("stream %d: authz %+v, oracle %+v\n%s\n%v", i, ours, all, describeRequest(view, c), s.Filters)
 			}
-			for e := range oracle.ExceptionNames {
-				if oracle.Decide(s, view, oracle.AllExceptions&^e) != all {
+			for e := range oracle.DeviationNames {
+				if oracle.Decide(s, view, oracle.AllDeviations&^e) != all {
 					changed[e]++
 				}
 			}
 		}
 	}
-	for e, name := range oracle.ExceptionNames {
+	for e, name := range oracle.DeviationNames {
 		if changed[e] == 0 {
 			t.Errorf("no pair shows the exception: %s", name)
 		}
 	}
 }
 
-func describeRequest(v *authz.Request, c *pair.Conn) string {
+func describeRequest(v *authz.Request, c *pair.ConnSpec) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 

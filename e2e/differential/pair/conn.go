@@ -10,11 +10,11 @@ import (
 
 // A Listener holds the HTTP connection manager settings that determine how a
 // listener's filters see a request.
-type Listener struct {
+type EnvoyListener struct {
 	Name              string
 	PathNormalization pathnorm.Options // Istio's pathNormalization
 	// TrustedHops is Envoy's xff_num_trusted_hops.
-	TrustedHops int
+	XFFTrustedHops int
 	// UseRemoteAddress is Envoy's use_remote_address. If it is true, the
 	// connection's peer is the client, unless there are trusted hops.
 	UseRemoteAddress bool
@@ -27,19 +27,19 @@ type Listener struct {
 // Listeners lists the HTTP listeners of the reference Envoy. Istio's waypoints
 // use BASE normalization and no trusted hops. They leave use_remote_address
 // false, which makes Envoy trust x-forwarded-for.
-var Listeners = []Listener{
+var EnvoyListeners = []EnvoyListener{
 	{Name: "none", PathNormalization: pathnorm.None},
 	{Name: "base", PathNormalization: pathnorm.Base},
 	{Name: "merge", PathNormalization: pathnorm.MergeSlashes, UseRemoteAddress: true},
-	{Name: "decode", PathNormalization: pathnorm.DecodeAndMergeSlashes, UseRemoteAddress: true, TrustedHops: 1},
-	{Name: "hops", PathNormalization: pathnorm.Base, TrustedHops: 1},
+	{Name: "decode", PathNormalization: pathnorm.DecodeAndMergeSlashes, UseRemoteAddress: true, XFFTrustedHops: 1},
+	{Name: "hops", PathNormalization: pathnorm.Base, XFFTrustedHops: 1},
 	{Name: "tls", PathNormalization: pathnorm.Base, TLS: true},
 	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
 // A Conn describes a connection to one of [Listeners] or to the TCP listener.
-type Conn struct {
-	Listener *Listener // nil for the TCP listener
+type ConnSpec struct {
+	Listener *EnvoyListener // nil for the TCP listener
 	// Source and Destination are the loopback addresses of the socket. The
 	// destination port is the listener's. Both are zero for a Unix socket.
 	Source, Destination netip.Addr
@@ -49,13 +49,13 @@ type Conn struct {
 	// ServerName is the SNI of a TLS connection. Client describes the client
 	// certificate, and is nil if there is none.
 	ServerName string
-	Client     *authz.Peer
+	ClientCert *authz.Peer
 }
 
 // HasProxyHeader reports whether the connection begins with a PROXY header.
-func (c *Conn) HasProxyHeader() bool { return c.ProxySource.IsValid() }
+func (c *ConnSpec) HasProxyHeader() bool { return c.ProxySource.IsValid() }
 
-func (c *Conn) String() string {
+func (c *ConnSpec) String() string {
 	name := "tcp"
 	if c.Listener != nil {
 		name = c.Listener.Name
@@ -64,14 +64,14 @@ func (c *Conn) String() string {
 	if c.HasProxyHeader() {
 		s += fmt.Sprintf(", PROXY from %v to %v", c.ProxySource, c.ProxyDestination)
 	}
-	if c.ServerName != "" || c.Client != nil {
-		s += fmt.Sprintf(", TLS for %q by %+v", c.ServerName, c.Client)
+	if c.ServerName != "" || c.ClientCert != nil {
+		s += fmt.Sprintf(", TLS for %q by %+v", c.ServerName, c.ClientCert)
 	}
 	return s
 }
 
 // peerAddr returns the remote address of the connection as Envoy sees it.
-func (c *Conn) peerAddr() netip.Addr {
+func (c *ConnSpec) peerAddr() netip.Addr {
 	if c.HasProxyHeader() {
 		return c.ProxySource.Addr()
 	}
@@ -80,7 +80,7 @@ func (c *Conn) peerAddr() netip.Addr {
 
 // destination returns the local address of the connection as Envoy sees it.
 // listenPort is the listener's port.
-func (c *Conn) destination(listenPort uint16) netip.AddrPort {
+func (c *ConnSpec) destination(listenPort uint16) netip.AddrPort {
 	if c.HasProxyHeader() {
 		return c.ProxyDestination
 	}

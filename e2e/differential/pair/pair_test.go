@@ -9,13 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-func listenerByName(t *testing.T, name string) *pair.Listener {
+func listenerByName(t *testing.T, name string) *pair.EnvoyListener {
 	t.Helper()
-	i := slices.IndexFunc(pair.Listeners, func(l pair.Listener) bool { return l.Name == name })
+	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == name })
 	if i < 0 {
 		t.Fatalf("no listener %s", name)
 	}
-	return &pair.Listeners[i]
+	return &pair.EnvoyListeners[i]
 }
 
 // TestRemoteAddress verifies the client address that is derived from
@@ -35,11 +35,11 @@ func TestRemoteAddress(t *testing.T) {
 		{"merge", "10.0.0.1", "127.0.0.2"},
 		{"decode", "10.0.0.1, 10.0.0.2", "10.0.0.2"},
 	} {
-		r := &pair.Request{HTTP: true, Method: "GET", Target: "/"}
+		r := &pair.Request{IsHTTP: true, Method: "GET", Target: "/"}
 		if c.forwarded != "" {
 			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
-		view, ok := r.View(&pair.Conn{Listener: listenerByName(t, c.listener), Source: peer, Destination: peer}, 80)
+		view, ok := r.ToAuthzRequest(&pair.ConnSpec{Listener: listenerByName(t, c.listener), Source: peer, Destination: peer}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
 			t.Errorf("%s %q: %s, want %s", c.listener, c.forwarded, got, c.want)
 		}
@@ -49,15 +49,15 @@ func TestRemoteAddress(t *testing.T) {
 func TestView(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
-	c := &pair.Conn{
+	c := &pair.ConnSpec{
 		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied,
 		ProxyDestination: proxied,
 	}
 	r := &pair.Request{
-		HTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
+		IsHTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
 		HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
 	}
-	view, ok := r.View(c, 80)
+	view, ok := r.ToAuthzRequest(c, 80)
 	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() ||
 		view.DirectRemoteIP != loopback || view.Destination != proxied {
 		t.Errorf("%+v", view)
@@ -74,17 +74,17 @@ func TestView(t *testing.T) {
 		t.Errorf("principal %q", v)
 	}
 	r.Target = "/%00"
-	if _, ok := r.View(c, 80); ok {
+	if _, ok := r.ToAuthzRequest(c, 80); ok {
 		t.Error("an escaped NUL can be normalised")
 	}
 }
 
 func TestAppendWire(t *testing.T) {
 	r := &pair.Request{
-		HTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
+		IsHTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
 	}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
-	if got := string(r.AppendWire(nil, "3")); got != want {
+	if got := string(r.AppendHTTP1(nil, "3")); got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

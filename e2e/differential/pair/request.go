@@ -15,28 +15,28 @@ import (
 // Names of the headers that pass test inputs to Envoy that are not normally
 // part of a request. The first filters of the reference Envoy read them.
 const (
-	SetHeader       = "x-set"       // selects the policy set
-	PrincipalHeader = "x-principal" // becomes filter state io.istio.peer_principal
-	AddressHeader   = "x-address"   // becomes filter state AddressKey
-	ClaimsHeader    = "x-claims"    // becomes JWTNamespace metadata; removed
-	OtherHeader     = "x-other"     // becomes OtherNamespace metadata; removed
+	PolicySetHeader          = "x-set"       // selects the policy set
+	PrincipalHeader          = "x-principal" // becomes filter state io.istio.peer_principal
+	FilterStateAddressHeader = "x-address"   // becomes filter state AddressKey
+	ClaimsHeader             = "x-claims"    // becomes JWTNamespace metadata; removed
+	NonJWTMetadataHeader     = "x-other"     // becomes OtherNamespace metadata; removed
 )
 
 // Metadata namespaces, metadata keys and filter state keys under which the
 // reference Envoy stores the test inputs.
 const (
-	JWTNamespace   = "envoy.filters.http.jwt_authn"
-	JWTPayload     = "payload"
-	OtherNamespace = "differential.other"
-	OtherKey       = "value"
-	RouteNamespace = "differential.route"
-	AddressKey     = "differential.address"
+	JWTMetadataNamespace    = "envoy.filters.http.jwt_authn"
+	JWTPayloadKey           = "payload"
+	NonJWTMetadataNamespace = "differential.other"
+	NonJWTMetadataKey       = "value"
+	RouteMetadataNamespace  = "differential.route"
+	AddressFilterStateKey   = "differential.address"
 )
 
 // RouteMetadata returns the metadata that every route of the reference Envoy
 // has.
 func RouteMetadata() map[string]*structpb.Struct {
-	return map[string]*structpb.Struct{RouteNamespace: {Fields: map[string]*structpb.Value{
+	return map[string]*structpb.Struct{RouteMetadataNamespace: {Fields: map[string]*structpb.Value{
 		"tier": structpb.NewStringValue("gold"), "level": structpb.NewNumberValue(3), "on": structpb.NewBoolValue(true),
 		"tags": structpb.NewListValue(&structpb.ListValue{
 			Values: []*structpb.Value{structpb.NewStringValue("a"), structpb.NewNumberValue(1)},
@@ -50,7 +50,7 @@ type HeaderLine struct{ Name, Value string }
 // A Request is an HTTP/1.1 request without a body or, if HTTP is false, a TCP
 // session.
 type Request struct {
-	HTTP           bool
+	IsHTTP         bool
 	Method, Target string
 	Host           string
 	HeaderLines    []HeaderLine
@@ -61,30 +61,30 @@ type Request struct {
 	FilterStateAddress string
 	// Claims is the JWT payload, and OtherMetadata is a value in the metadata
 	// of another filter. Either may be nil.
-	Claims, OtherMetadata *structpb.Value
+	Claims, NonJWTMetadata *structpb.Value
 }
 
 // AppendWire appends the HTTP/1.1 encoding of r to b, with a header that
 // selects the policy set named set.
-func (r *Request) AppendWire(b []byte, set string) []byte {
+func (r *Request) AppendHTTP1(b []byte, set string) []byte {
 	b = append(append(append(b, r.Method...), ' '), r.Target...)
 	b = append(b, " HTTP/1.1\r\n"...)
 	line := func(name, value string) {
 		b = append(append(append(append(b, name...), ": "...), value...), "\r\n"...)
 	}
 	line("host", r.Host)
-	line(SetHeader, set)
+	line(PolicySetHeader, set)
 	if r.Principal != "" {
 		line(PrincipalHeader, r.Principal)
 	}
 	if r.FilterStateAddress != "" {
-		line(AddressHeader, r.FilterStateAddress)
+		line(FilterStateAddressHeader, r.FilterStateAddress)
 	}
 	if r.Claims != nil {
 		line(ClaimsHeader, encodeMetadataValue(r.Claims))
 	}
-	if r.OtherMetadata != nil {
-		line(OtherHeader, encodeMetadataValue(r.OtherMetadata))
+	if r.NonJWTMetadata != nil {
+		line(NonJWTMetadataHeader, encodeMetadataValue(r.NonJWTMetadata))
 	}
 	for _, l := range r.HeaderLines {
 		line(l.Name, l.Value)
@@ -106,13 +106,13 @@ func encodeMetadataValue(v *structpb.Value) string {
 // on c. listenPort is the port of the connection's listener. ok is false if the
 // path cannot be normalized, in which case Envoy responds with 400 before any
 // filter runs.
-func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool) {
+func (r *Request) ToAuthzRequest(c *ConnSpec, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
 		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),
 		Destination: c.destination(listenPort),
 		FilterState: (*requestFilterState)(r), ServerName: strings.ToLower(c.ServerName),
 	}
-	if !r.HTTP {
+	if !r.IsHTTP {
 		return v, true
 	}
 	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Target), c.Listener.PathNormalization)
@@ -122,7 +122,7 @@ func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool
 		v.Destination = netip.AddrPort{} // the port is unknown too
 	}
 	if c.Listener.TLS {
-		v.Scheme, v.Peer = "https", c.Client
+		v.Scheme, v.Peer = "https", c.ClientCert
 	}
 	if v.RemoteIP = remoteIP(c, r.headerValues("x-forwarded-for")); v.RemoteIP != c.peerAddr() {
 		v.AlsoRemoteIP = c.peerAddr()
@@ -142,9 +142,9 @@ func (r *Request) headerValues(name string) []string {
 
 // remoteIP returns the client address that Envoy's connection manager derives
 // from c and the x-forwarded-for values.
-func remoteIP(c *Conn, forwardedFor []string) netip.Addr {
+func remoteIP(c *ConnSpec, forwardedFor []string) netip.Addr {
 	list := strings.Split(strings.Join(forwardedFor, ","), ",")
-	hops := c.Listener.TrustedHops
+	hops := c.Listener.XFFTrustedHops
 	if c.Listener.UseRemoteAddress {
 		if hops == 0 {
 			return c.peerAddr()
@@ -170,7 +170,7 @@ func (h *requestHeaders) Header(name string, i int) (string, bool) {
 	switch name {
 	case PrincipalHeader:
 		return own(h.Principal)
-	case AddressHeader:
+	case FilterStateAddressHeader:
 		return own(h.FilterStateAddress)
 	}
 	for k := range h.HeaderLines {
@@ -191,7 +191,7 @@ func (s *requestFilterState) FilterState(key string) (string, bool) {
 	switch key {
 	case authz.PeerPrincipal:
 		return s.Principal, s.Principal != ""
-	case AddressKey:
+	case AddressFilterStateKey:
 		return s.FilterStateAddress, s.FilterStateAddress != ""
 	}
 	return "", false
@@ -206,10 +206,10 @@ func (m *requestMetadata) Metadata(source authz.MetadataSource, filter string) *
 		return routeMetadata[filter]
 	}
 	switch {
-	case filter == JWTNamespace && m.Claims != nil:
-		return &structpb.Struct{Fields: map[string]*structpb.Value{JWTPayload: m.Claims}}
-	case filter == OtherNamespace && m.OtherMetadata != nil:
-		return &structpb.Struct{Fields: map[string]*structpb.Value{OtherKey: m.OtherMetadata}}
+	case filter == JWTMetadataNamespace && m.Claims != nil:
+		return &structpb.Struct{Fields: map[string]*structpb.Value{JWTPayloadKey: m.Claims}}
+	case filter == NonJWTMetadataNamespace && m.NonJWTMetadata != nil:
+		return &structpb.Struct{Fields: map[string]*structpb.Value{NonJWTMetadataKey: m.NonJWTMetadata}}
 	}
 	return nil
 }

@@ -23,14 +23,14 @@ const ioTimeout = 20 * time.Second
 // A Conn is a connection to Envoy. It is not safe for concurrent use.
 type Conn struct {
 	envoy   *Envoy
-	spec    *pair.Conn
+	spec    *pair.ConnSpec
 	netConn net.Conn
 	reader  *bufio.Reader
 }
 
 // Dial opens a connection with the addresses in c, and sends the PROXY header
 // or performs the TLS handshake that c specifies.
-func (e *Envoy) Dial(ctx context.Context, c *pair.Conn) (*Conn, error) {
+func (e *Envoy) Dial(ctx context.Context, c *pair.ConnSpec) (*Conn, error) {
 	d := net.Dialer{Timeout: ioTimeout}
 	network, address := "unix", unixSocketPath(e.dir, c.Listener)
 	if !c.Listener.UnixSocket {
@@ -65,8 +65,8 @@ func (c *Conn) handshake(ctx context.Context) error {
 	config := &tls.Config{
 		ServerName: c.spec.ServerName, InsecureSkipVerify: true,
 	} // the server's identity is irrelevant
-	if c.spec.Client != nil {
-		cert, err := c.envoy.clientCert(c.spec.Client)
+	if c.spec.ClientCert != nil {
+		cert, err := c.envoy.clientCert(c.spec.ClientCert)
 		if err != nil {
 			return err
 		}
@@ -115,15 +115,15 @@ func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	SetIndex int // index into the sets passed to Load
-	Request  *pair.Request
+	PolicySetIndex int // index into the sets passed to Load
+	Request        *pair.Request
 }
 
 // RunQueries sends queries on a connection described by c and calls onReply
 // with each reply. It reconnects if Envoy closes the connection. Requests are
 // not pipelined, because Envoy 1.40 may then stall after the second request or
 // close the connection.
-func (e *Envoy) RunQueries(ctx context.Context, c *pair.Conn, queries []Query, onReply func(Query, *Reply)) error {
+func (e *Envoy) RunQueries(ctx context.Context, c *pair.ConnSpec, queries []Query, onReply func(Query, *Reply)) error {
 	var conn *Conn
 	defer func() {
 		if conn != nil {
@@ -138,7 +138,7 @@ func (e *Envoy) RunQueries(ctx context.Context, c *pair.Conn, queries []Query, o
 				return err
 			}
 		}
-		buf = q.Request.AppendWire(buf[:0], strconv.Itoa(q.SetIndex))
+		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.PolicySetIndex))
 		reply, err := conn.roundTrip(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
 			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))

@@ -19,11 +19,11 @@ import (
 // Envoy is a running reference Envoy. RunQueries may be called concurrently,
 // but Load must not be called while queries are running.
 type Envoy struct {
-	process    *envoy.Process
-	dir        string
-	ports      map[string]uint16 // by listener name
-	generation int
-	ca         *certAuthority
+	process            *envoy.Process
+	dir                string
+	ports              map[string]uint16 // by listener name
+	routeConfigVersion int
+	ca                 *certAuthority
 
 	mu          sync.Mutex
 	clientCerts map[string]tls.Certificate
@@ -55,11 +55,11 @@ func Start(ctx context.Context) (_ *Envoy, err error) {
 	if e.process, err = envoy.Start(ctx, envoy.Config{Bootstrap: config, ComponentLogLevel: "misc:error"}); err != nil {
 		return nil, err
 	}
-	for i := range pair.Listeners {
-		if pair.Listeners[i].UnixSocket {
+	for i := range pair.EnvoyListeners {
+		if pair.EnvoyListeners[i].UnixSocket {
 			continue
 		}
-		if err := e.recordListenerPort(ctx, pair.Listeners[i].Name); err != nil {
+		if err := e.recordListenerPort(ctx, pair.EnvoyListeners[i].Name); err != nil {
 			return nil, err
 		}
 	}
@@ -85,15 +85,15 @@ func (e *Envoy) Stop() {
 }
 
 // Port returns the port that the listener l is bound to.
-func (e *Envoy) Port(l *pair.Listener) uint16 { return e.ports[l.Name] }
+func (e *Envoy) Port(l *pair.EnvoyListener) uint16 { return e.ports[l.Name] }
 
 func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
 // writeRoutes atomically replaces the route file with a new generation for
 // sets.
-func (e *Envoy) writeRoutes(sets []*pair.Set) error {
-	e.generation++
-	b, err := marshalRoutes(sets, e.generation)
+func (e *Envoy) writeRoutes(sets []*pair.PolicySet) error {
+	e.routeConfigVersion++
+	b, err := marshalRoutes(sets, e.routeConfigVersion)
 	if err != nil {
 		return err
 	}
@@ -106,24 +106,24 @@ func (e *Envoy) writeRoutes(sets []*pair.Set) error {
 
 // A RejectedError reports that Envoy rejected a configuration. Reason holds
 // Envoy's log output.
-type RejectedError struct{ Reason string }
+type ConfigRejectedError struct{ Reason string }
 
-func (e *RejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
+func (e *ConfigRejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
 
 // Load replaces Envoy's policy sets with sets and returns when they are active.
 // If Envoy rejects them, it returns a [*RejectedError].
-func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
-	logged := len(e.process.Log())
+func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.PolicySet) error {
+	logOffset := len(e.process.Log())
 	if err := e.writeRoutes(sets); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for i := range pair.Listeners {
-		if pair.Listeners[i].TLS {
+	for i := range pair.EnvoyListeners {
+		if pair.EnvoyListeners[i].TLS {
 			continue // uses the same routes
 		}
-		if err := e.awaitGeneration(ctx, &pair.Listeners[i], logged); err != nil {
+		if err := e.awaitRouteConfigVersion(ctx, &pair.EnvoyListeners[i], logOffset); err != nil {
 			return err
 		}
 	}
@@ -133,30 +133,30 @@ func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
 // awaitGeneration polls the listener l until it serves the marker route of the
 // current generation, or until Envoy logs that it rejected the update. logged
 // is the length of the log before the update.
-func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged int) error {
+func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListener, logOffset int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	probe := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "probe"}
-	c, err := e.Dial(ctx, &pair.Conn{Listener: l, Source: loopback, Destination: loopback})
+	probe := &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "probe"}
+	c, err := e.Dial(ctx, &pair.ConnSpec{Listener: l, Source: loopback, Destination: loopback})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for {
-		r, err := c.roundTrip(probe.AppendWire(nil, fmt.Sprint(generationRoutePrefix, e.generation)), false)
+		r, err := c.roundTrip(probe.AppendHTTP1(nil, fmt.Sprint(generationRoutePrefix, e.routeConfigVersion)), false)
 		if err != nil {
 			return err
 		}
 		if r.status == 200 {
 			return nil
 		}
-		log := e.process.Log()[logged:]
+		log := e.process.Log()[logOffset:]
 		if strings.Contains(log, "update rejected") || strings.Contains(log, "threw exception") {
-			return &RejectedError{logTail(log)}
+			return &ConfigRejectedError{logTail(log)}
 		}
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.generation, ctx.Err(),
+			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.routeConfigVersion, ctx.Err(),
 				logTail(e.process.Log()))
 		}
 	}

@@ -65,19 +65,19 @@ func (c *Conn) readReply(head bool) (*Reply, error) {
 // MalformedReason returns Envoy's reason for rejecting the request before its
 // filters ran, or "" if the filters saw the request.
 func (r *Reply) MalformedReason() string {
-	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[detailsHeader], "rbac_") {
+	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[echoDetailsHeader], "rbac_") {
 		return ""
 	}
-	return fmt.Sprintf("%d %s", r.status, r.headers[detailsHeader])
+	return fmt.Sprintf("%d %s", r.status, r.headers[echoDetailsHeader])
 }
 
 // Outcome returns the outcome that the chain's RBAC filters reported.
-func (r *Reply) Outcome() (pair.Outcome, error) {
-	a := pair.Outcome{Allowed: r.status == 200}
+func (r *Reply) Outcome() (pair.ChainOutcome, error) {
+	a := pair.ChainOutcome{Allowed: r.status == 200}
 	if !a.Allowed {
-		a.Details = r.headers[detailsHeader]
+		a.ResponseCodeDetails = r.headers[echoDetailsHeader]
 	}
-	text := r.headers[rbacHeader]
+	text := r.headers[echoRBACMetadataHeader]
 	if text == "" || text == "-" {
 		return a, nil
 	}
@@ -85,21 +85,21 @@ func (r *Reply) Outcome() (pair.Outcome, error) {
 	if err := json.Unmarshal([]byte(text), &fields); err != nil {
 		return a, fmt.Errorf("metadata %q: %w", text, err)
 	}
-	err := fillFromMetadata(&a, fields)
+	err := fillOutcomeFromMetadata(&a, fields)
 	return a, err
 }
 
 // fillFromMetadata sets the per-filter results in a from the dynamic metadata
 // of the RBAC filters.
-func fillFromMetadata(a *pair.Outcome, fields map[string]string) error {
+func fillOutcomeFromMetadata(a *pair.ChainOutcome, fields map[string]string) error {
 	for key, value := range fields {
-		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxFilters {
+		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxRBACFilters {
 			return fmt.Errorf("metadata has an unexpected key %q", key)
 		}
 		f := &a.Filters[key[1]-'0']
 		switch key[3:] {
 		case "enforced_effective_policy_id":
-			f.Policy = value
+			f.MatchedPolicy = value
 		case "enforced_engine_result":
 			f.Result = value
 		case "shadow_effective_policy_id":
@@ -115,7 +115,7 @@ func fillFromMetadata(a *pair.Outcome, fields map[string]string) error {
 
 // DiffView describes how the attributes that Envoy's filters saw differ from v.
 // It returns "" if they are the same.
-func (r *Reply) DiffView(v *authz.Request) string {
+func (r *Reply) DiffRequestAttributes(v *authz.Request) string {
 	var diffs []string
 	check := func(name, got, want string) {
 		if got != want {
@@ -129,9 +129,9 @@ func (r *Reply) DiffView(v *authz.Request) string {
 	if !v.DirectRemoteIP.IsValid() {
 		return strings.Join(diffs, "; ") // Envoy names a Unix socket by its path
 	}
-	parts := strings.Split(r.headers[addressesHeader], "|")
+	parts := strings.Split(r.headers[echoAddressesHeader], "|")
 	if len(parts) != 4 {
-		return fmt.Sprintf("addresses: %q", r.headers[addressesHeader])
+		return fmt.Sprintf("addresses: %q", r.headers[echoAddressesHeader])
 	}
 	address := func(name, got string, want netip.Addr) {
 		if addr, err := netip.ParseAddr(got); err != nil || addr != want {

@@ -20,7 +20,7 @@ import (
 // marshalRoutes returns the contents of the route file. It has one route for
 // each set, selected by the set's index, and a marker route that identifies the
 // generation.
-func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
+func marshalRoutes(sets []*pair.PolicySet, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {
 		r.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: ""}}
@@ -50,7 +50,7 @@ func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
 	if err := add(fmt.Sprint(generationRoutePrefix, generation), &routev3.Route{}); err != nil {
 		return nil, err
 	}
-	input, err := anypb.New(&envoymatcherv3.HttpRequestHeaderMatchInput{HeaderName: pair.SetHeader})
+	input, err := anypb.New(&envoymatcherv3.HttpRequestHeaderMatchInput{HeaderName: pair.PolicySetHeader})
 	if err != nil {
 		return nil, err
 	}

@@ -23,11 +23,11 @@ import (
 )
 
 // A Session is a TCP connection to be evaluated by one of the policy sets.
-type Session struct {
-	SetIndex int
+type TCPSession struct {
+	PolicySetIndex int
 	// Conn must have a PROXY header. RunTCPSessions replaces its source port,
 	// which selects the filter chain.
-	Conn    *pair.Conn
+	Conn    *pair.ConnSpec
 	Request *pair.Request
 }
 
@@ -52,7 +52,7 @@ const maxConcurrentSessions = 16
 // sessions, and returns the outcome of each. A session was allowed if the echo
 // filter behind the policies responded. The deciding policy and the shadow
 // results are read from the access log.
-func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (outcomes []pair.Outcome, err error) {
+func RunTCPSessions(ctx context.Context, sets []*pair.PolicySet, sessions []TCPSession) (outcomes []pair.ChainOutcome, err error) {
 	dir, err := os.MkdirTemp("", "differential-tcp-")
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (
 		return nil, errors.Join(err, process.Stop())
 	}
 	listener := netip.MustParseAddrPort(text)
-	outcomes = make([]pair.Outcome, len(sessions))
+	outcomes = make([]pair.ChainOutcome, len(sessions))
 	group, _ := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentSessions)
 	for i, s := range sessions {
@@ -89,12 +89,12 @@ func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (
 	if err = errors.Join(err, process.Stop()); err != nil { // stopping flushes the access log
 		return nil, err
 	}
-	return outcomes, fillFromAccessLog(log, outcomes)
+	return outcomes, fillOutcomesFromAccessLog(log, outcomes)
 }
 
 // probeEcho opens the session, sends one byte, and reports whether it was
 // echoed.
-func (s *Session) probeEcho(port uint16, id int) (bool, error) {
+func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(s.Conn.Source, 0)), Timeout: ioTimeout}
 	c, err := d.Dial("tcp", netip.AddrPortFrom(s.Conn.Destination, port).String())
 	if err != nil {
@@ -109,7 +109,7 @@ func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
 	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(),
-		firstSourcePort+uint16(s.SetIndex)) // there are only a few hundred sets
+		firstSourcePort+uint16(s.PolicySetIndex)) // there are only a few hundred sets
 	if _, err := c.Write(append(proxyHeader(source, s.Conn.ProxyDestination, fields), 'x')); err != nil {
 		return false, err
 	}
@@ -120,7 +120,7 @@ func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 	return err == nil, err
 }
 
-func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
+func tcpBootstrap(sets []*pair.PolicySet, log string) ([]byte, error) {
 	var chains jsonList
 	for i, s := range sets {
 		filters := jsonList{
@@ -182,7 +182,7 @@ func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 
 // fillFromAccessLog completes outcomes from the access log at path, which must
 // have exactly one line for each session.
-func fillFromAccessLog(path string, outcomes []pair.Outcome) error {
+func fillOutcomesFromAccessLog(path string, outcomes []pair.ChainOutcome) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -203,8 +203,8 @@ func fillFromAccessLog(path string, outcomes []pair.Outcome) error {
 		if err != nil || i >= len(outcomes) || seen[i] {
 			return fmt.Errorf("access log %q: not one of the sessions, or twice", lines.Bytes())
 		}
-		seen[i], outcomes[i].Details = true, line.Details
-		if err := fillFromMetadata(&outcomes[i], line.RBAC); err != nil {
+		seen[i], outcomes[i].ResponseCodeDetails = true, line.Details
+		if err := fillOutcomeFromMetadata(&outcomes[i], line.RBAC); err != nil {
 			return err
 		}
 	}

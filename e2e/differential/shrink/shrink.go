@@ -14,21 +14,21 @@ import (
 )
 
 // A Pair is a policy set and a request.
-type Pair struct {
-	Set     *pair.Set
-	Request *pair.Request
+type PolicyRequestPair struct {
+	PolicySet *pair.PolicySet
+	Request   *pair.Request
 }
 
 // Shrink repeatedly replaces p with a smaller pair that still fails, and
 // returns the last one. It calls fails with batches of at most limit
 // candidates, because the fixed cost of a call exceeds the cost per pair. fails
 // returns the index of a failing candidate, or -1 if there is none.
-func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
+func Shrink(p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error)) (PolicyRequestPair, error) {
 	for {
 		candidates := smallerPairs(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
-			i, err := fails(chunk)
+			i, err := findFailing(chunk)
 			if err != nil {
 				return p, err
 			}
@@ -45,38 +45,38 @@ func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
 
 // smallerPairs returns the variants of p with one element removed or
 // simplified, largest changes first.
-func smallerPairs(p Pair) []Pair {
-	var out []Pair
-	set := func(filters []pair.Filter) {
-		s := *p.Set
+func smallerPairs(p PolicyRequestPair) []PolicyRequestPair {
+	var out []PolicyRequestPair
+	set := func(filters []pair.RBACFilter) {
+		s := *p.PolicySet
 		s.Filters = filters
-		out = append(out, Pair{&s, p.Request})
+		out = append(out, PolicyRequestPair{&s, p.Request})
 	}
-	filters := p.Set.Filters
+	filters := p.PolicySet.Filters
 	for i := range filters {
 		if len(filters) > 1 {
 			set(slices.Delete(slices.Clone(filters), i, i+1))
 		}
 	}
 	for i, f := range filters {
-		with := func(f pair.Filter) {
+		with := func(f pair.RBACFilter) {
 			all := slices.Clone(filters)
 			all[i] = f
 			set(all)
 		}
 		if f.Rules != nil && f.ShadowRules != nil {
-			with(pair.Filter{Rules: f.Rules})
-			with(pair.Filter{ShadowRules: f.ShadowRules})
+			with(pair.RBACFilter{Rules: f.Rules})
+			with(pair.RBACFilter{ShadowRules: f.ShadowRules})
 		}
 		for _, rules := range smallerRules(f.Rules) {
-			with(pair.Filter{Rules: rules, ShadowRules: f.ShadowRules})
+			with(pair.RBACFilter{Rules: rules, ShadowRules: f.ShadowRules})
 		}
 		for _, rules := range smallerRules(f.ShadowRules) {
-			with(pair.Filter{Rules: f.Rules, ShadowRules: rules})
+			with(pair.RBACFilter{Rules: f.Rules, ShadowRules: rules})
 		}
 	}
 	for _, r := range smallerRequests(p.Request) {
-		out = append(out, Pair{p.Set, r})
+		out = append(out, PolicyRequestPair{p.PolicySet, r})
 	}
 	return out
 }
@@ -195,10 +195,10 @@ func smallerRequests(r *pair.Request) []*pair.Request {
 	if r.Claims != nil {
 		with(func(r *pair.Request) { r.Claims = nil })
 	}
-	if r.OtherMetadata != nil {
-		with(func(r *pair.Request) { r.OtherMetadata = nil })
+	if r.NonJWTMetadata != nil {
+		with(func(r *pair.Request) { r.NonJWTMetadata = nil })
 	}
-	if !r.HTTP {
+	if !r.IsHTTP {
 		return out
 	}
 	for i := range r.HeaderLines {

@@ -14,9 +14,9 @@ import (
 // TestShrink verifies that a failure that needs only one uri_template rule and
 // one character of the path is reduced to those.
 func TestShrink(t *testing.T) {
-	faulty := func(p shrink.Pair) bool {
+	faulty := func(p shrink.PolicyRequestPair) bool {
 		text := ""
-		for _, f := range p.Set.Filters {
+		for _, f := range p.PolicySet.Filters {
 			text += f.Rules.String() + f.ShadowRules.String()
 		}
 		return strings.Contains(text, "uri_template") && strings.Contains(p.Request.Target, "%")
@@ -24,13 +24,13 @@ func TestShrink(t *testing.T) {
 	shrunk := 0
 	for i := range uint64(200) {
 		w := gen.New(13, i)
-		s := w.RawSet(false)
-		p := shrink.Pair{Set: s, Request: w.Requests(s, 1)[0]}
+		s := w.RawRBACSet(false)
+		p := shrink.PolicyRequestPair{PolicySet: s, Request: w.RandomRequests(s, 1)[0]}
 		if !faulty(p) {
 			continue
 		}
 		shrunk++
-		got, err := shrink.Shrink(p, 50, func(candidates []shrink.Pair) (int, error) {
+		got, err := shrink.Shrink(p, 50, func(candidates []shrink.PolicyRequestPair) (int, error) {
 			if len(candidates) > 50 {
 				t.Errorf("%d candidates at once", len(candidates))
 			}
@@ -48,8 +48,8 @@ func TestShrink(t *testing.T) {
 			t.Fatal("what is left does not fail")
 		}
 		if len(got.Request.HeaderLines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil ||
-			countPolicies(got.Set) > 1 {
-			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.Set), got.Request)
+			countPolicies(got.PolicySet) > 1 {
+			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.PolicySet), got.Request)
 		}
 	}
 	if shrunk < 5 {
@@ -58,7 +58,7 @@ func TestShrink(t *testing.T) {
 }
 
 // countPolicies returns the number of enforced and shadow policies in s.
-func countPolicies(s *pair.Set) int {
+func countPolicies(s *pair.PolicySet) int {
 	n := 0
 	for _, f := range s.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {

@@ -122,7 +122,7 @@ func (p *podProcess) blackholeRule() *netlink.Rule {
 // first.
 const blackholeRulePriority, localRulePriority = 5, 10
 
-func demoteLocalRule() error {
+func demoteLocalRoutingRule() error {
 	local := netlink.NewRule()
 	local.Priority, local.Table, local.Family = localRulePriority, unix.RT_TABLE_LOCAL, unix.AF_INET
 	if err := netlink.RuleAdd(local); err != nil {

@@ -120,7 +120,7 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 		if filepath.Dir(path) != "/usr/local/bin" && path != i.Entrypoint[0] {
 			continue
 		}
-		libraries, err := runner.Libraries(file)
+		libraries, err := runner.SharedLibraries(file)
 		if err != nil {
 			return runner.Image{}, err
 		}

@@ -41,7 +41,7 @@ func startIngress(ctx context.Context, t *testing.T, l *lab.Lab) {
 	if err := l.Apply(ctx, ingressGatewayManifest); err != nil {
 		t.Fatal(err)
 	}
-	pods, err := l.WaitReady(ctx, "istio-system", "istio=ingressgateway", 1, 2*time.Minute)
+	pods, err := l.WaitForReadyPods(ctx, "istio-system", "istio=ingressgateway", 1, 2*time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -144,7 +144,7 @@ func TestIstio(t *testing.T) {
 	// explicitly.
 	root := strings.TrimSuffix(source, SuitePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
-	var results Results
+	var results TestOutputParser
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &results), os.Stderr
 	failed := cmd.Run()
 	outcomes := results.Outcomes()

@@ -20,7 +20,7 @@ const (
 
 // Results collects the outcomes of Istio's tests. It is an [io.Writer] for the
 // standard output of the test run.
-type Results struct {
+type TestOutputParser struct {
 	outcomes    map[string]string // by name, including "TestX/subtest"
 	partialLine string            // the last line, until its newline arrives
 }
@@ -30,7 +30,7 @@ type Results struct {
 var testStatusLine = regexp.MustCompile(`^\s*(?:=== RUN  |--- (PASS|FAIL|SKIP):) +(\S+)`)
 
 // Write parses the next chunk of test output. It never returns an error.
-func (r *Results) Write(p []byte) (int, error) {
+func (r *TestOutputParser) Write(p []byte) (int, error) {
 	if r.outcomes == nil {
 		r.outcomes = map[string]string{}
 	}
@@ -49,7 +49,7 @@ func (r *Results) Write(p []byte) (int, error) {
 // Outcomes returns the outcome of each top-level test. A test that passes
 // although all of its subtests were skipped is reported as skipped, because
 // Istio skips the cases that the mesh cannot run.
-func (r *Results) Outcomes() map[string]string {
+func (r *TestOutputParser) Outcomes() map[string]string {
 	hasSubtests := map[string]bool{} // tests and subtests that have subtests
 	for name := range r.outcomes {
 		for at, c := range name {

@@ -33,7 +33,7 @@ panic: a sidecar was wanted
 		"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip,
 		"TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail,
 	}
-	var r Results
+	var r TestOutputParser
 	if _, err := io.Copy(&r, iotest.HalfReader(strings.NewReader(output))); err != nil {
 		t.Fatal(err)
 	}

@@ -33,13 +33,13 @@ func main() {
 	}
 	flag.Bool("web.enable-lifecycle", false, "not used")
 	flag.Parse()
-	if err := run(*file, *data, *listen); err != nil {
+	if err := runPrometheus(*file, *data, *listen); err != nil {
 		fmt.Fprintln(os.Stderr, "prometheus:", err)
 		os.Exit(1)
 	}
 }
 
-func run(file, data, listen string) error {
+func runPrometheus(file, data, listen string) error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	settings, err := config.LoadFile(file, false, log)
 	if err != nil {

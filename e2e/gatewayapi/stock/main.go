@@ -18,7 +18,7 @@ import (
 const stockEnvoyPath = "/usr/local/bin/stock-envoy"
 
 func main() {
-	code, err := run(os.Args[1:])
+	code, err := runStockEnvoy(os.Args[1:])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "stock:", err)
 		code = 1
@@ -28,7 +28,7 @@ func main() {
 
 // run starts Envoy with the agent's arguments and a rewritten bootstrap, and
 // returns Envoy's exit code.
-func run(args []string) (int, error) {
+func runStockEnvoy(args []string) (int, error) {
 	at := slices.Index(args, "-c") + 1
 	if at == 0 || at == len(args) {
 		return 0, errors.New("no bootstrap among the arguments: -c FILE")

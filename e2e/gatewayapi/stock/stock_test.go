@@ -17,8 +17,8 @@ import (
 // waypoint lose only their Istio-specific extensions.
 func TestStripIstioExtensions(t *testing.T) {
 	r, err := testmesh.Config{
-		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
-		Pod: netip.MustParseAddr("10.0.0.2"), Port: testmesh.HTTP,
+		ListenIP: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		PodIP: netip.MustParseAddr("10.0.0.2"), PortProtocol: testmesh.HTTP,
 	}.Resources()
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestRewriteBootstrap(t *testing.T) {
 	if _, _, err := rewriteBootstrap([]byte(`{}`)); err == nil {
 		t.Error("a bootstrap without the agent's socket was taken")
 	}
-	if _, err := run([]string{"-c", os.DevNull}); err == nil {
+	if _, err := runStockEnvoy([]string{"-c", os.DevNull}); err == nil {
 		t.Error("an empty bootstrap was taken")
 	}
 }

@@ -28,7 +28,7 @@ var pageTemplate string
 func main() {
 	out := flag.String("out", "", "the file to write")
 	flag.Parse()
-	if err := run(*out, flag.Arg(0)); err != nil {
+	if err := writeSummaryPage(*out, flag.Arg(0)); err != nil {
 		fmt.Fprintln(os.Stderr, "summary:", err)
 		os.Exit(1)
 	}
@@ -41,7 +41,7 @@ type proxyResults struct {
 	outcomes map[string]string
 }
 
-func run(out, dir string) error {
+func writeSummaryPage(out, dir string) error {
 	if out == "" || dir == "" {
 		return errors.New("usage: summary -out PAGE FOLDER")
 	}
@@ -75,7 +75,7 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	var b strings.Builder
 	err = t.Execute(&b, map[string]any{
 		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
-		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": sharedFailures(ours, envoy),
+		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": testsFailedByBoth(ours, envoy),
 		"Unsupported": unsupportedFeatures(ours),
 	})
 	return b.String(), err
@@ -125,7 +125,7 @@ func testRows(ours, envoy *proxyResults) (rows []string) {
 }
 
 // sharedFailures returns the sorted names of the tests that both proxies fail.
-func sharedFailures(ours, envoy *proxyResults) (tests []string) {
+func testsFailedByBoth(ours, envoy *proxyResults) (tests []string) {
 	for test, outcome := range ours.outcomes {
 		if outcome == "fails" && envoy.outcomes[test] == "fails" {
 			tests = append(tests, test)

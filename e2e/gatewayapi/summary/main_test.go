@@ -31,7 +31,7 @@ func TestRenderPage(t *testing.T) {
 			t.Errorf("the page lacks %q:\n%s", want, page)
 		}
 	}
-	if err := run("page.md", t.TempDir()); err == nil {
+	if err := writeSummaryPage("page.md", t.TempDir()); err == nil {
 		t.Error("a page was made without reports")
 	}
 }

@@ -48,7 +48,7 @@ func TestStartServesAndStops(t *testing.T) {
 	if err != nil || string(body) != "hello" {
 		t.Errorf("answer %q, error %v; want hello", body, err)
 	}
-	info, err := p.Admin(ctx, "GET", "/server_info")
+	info, err := p.AdminRequest(ctx, "GET", "/server_info")
 	if err != nil || !strings.Contains(string(info), "/"+envoy.Version+"/") {
 		t.Errorf("server_info does not name version %s: %s, error %v", envoy.Version, info, err)
 	}

@@ -105,7 +105,7 @@ func (p *Process) start(c Config) error {
 	p.cmd = exec.Command(c.Binary, "-c", config,
 		"--disable-hot-restart", // outlives ctx and is ended by Stop
 		"--concurrency", strconv.Itoa(orDefault(c.Concurrency, 1)), "--log-level", orDefault(c.LogLevel, "warning"),
-		"--admin-address-path", p.adminFile())
+		"--admin-address-path", p.adminAddressFile())
 	if c.ComponentLogLevel != "" {
 		p.cmd.Args = append(p.cmd.Args, "--component-log-level", c.ComponentLogLevel)
 	}
@@ -146,9 +146,9 @@ func completeBootstrap(c Config) ([]byte, error) {
 
 func (p *Process) awaitReady(ctx context.Context) error {
 	for {
-		if text, err := os.ReadFile(p.adminFile()); err == nil && len(text) > 0 {
+		if text, err := os.ReadFile(p.adminAddressFile()); err == nil && len(text) > 0 {
 			p.adminAddr = strings.TrimSpace(string(text))
-			if body, err := p.Admin(ctx, "GET", "/ready"); err == nil && strings.TrimSpace(string(body)) == "LIVE" {
+			if body, err := p.AdminRequest(ctx, "GET", "/ready"); err == nil && strings.TrimSpace(string(body)) == "LIVE" {
 				return nil
 			}
 		}
@@ -171,7 +171,7 @@ func exitError(err error) error {
 
 // Admin sends a request, such as GET /stats, to the admin server and returns
 // the response body. A status other than 200 is an error.
-func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error) {
+func (p *Process) AdminRequest(ctx context.Context, method, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.adminAddr+path, nil)
 	if err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error
 // ListenerAddress returns the address that the named listener is bound to. It
 // is useful for a listener configured with port 0.
 func (p *Process) ListenerAddress(ctx context.Context, name string) (string, error) {
-	body, err := p.Admin(ctx, "GET", "/listeners?format=json")
+	body, err := p.AdminRequest(ctx, "GET", "/listeners?format=json")
 	if err != nil {
 		return "", err
 	}
@@ -269,8 +269,8 @@ func (p *Process) removeDir() {
 	}
 }
 
-func (p *Process) logFile() string   { return filepath.Join(p.dir, "envoy.log") }
-func (p *Process) adminFile() string { return filepath.Join(p.dir, "admin-address") }
+func (p *Process) logFile() string          { return filepath.Join(p.dir, "envoy.log") }
+func (p *Process) adminAddressFile() string { return filepath.Join(p.dir, "admin-address") }
 
 // logTail returns about the last n bytes of the log. It omits the middle of
 // long lines, such as those that quote a rejected configuration.

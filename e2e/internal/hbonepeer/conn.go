@@ -42,14 +42,14 @@ import (
 const (
 	StreamWindow = 4 << 20
 	ConnWindow   = 16 << 20
-	MaxFrame     = 1 << 20
+	MaxFrameSize = 1 << 20
 	MaxTunnels   = 100
 
 	pingInterval = 10 * time.Second
 	pingTimeout  = 20 * time.Second
 
-	defaultWindow = 1<<16 - 1 // initial HTTP/2 window (RFC 9113, 6.9.2)
-	outputLimit   = 256 << 10 // buffered bytes at which Write blocks
+	defaultWindow        = 1<<16 - 1 // initial HTTP/2 window (RFC 9113, 6.9.2)
+	maxOutputBufferBytes = 256 << 10 // buffered bytes at which Write blocks
 )
 
 // A Conn is an HBONE connection.
@@ -60,15 +60,15 @@ type Conn struct {
 	// stream is in flight. Set HeadersDelay before opening the first tunnel.
 	HeadersDelay time.Duration
 
-	netConn      net.Conn
-	framer       *http2.Framer
-	handler      func(*Stream, string) // nil on a client connection
-	hpackEncoder *hpack.Encoder
-	headerBlock  bytes.Buffer
-	done         chan struct{}
+	netConn       net.Conn
+	framer        *http2.Framer
+	tunnelHandler func(*Stream, string) // nil on a client connection
+	hpackEncoder  *hpack.Encoder
+	headerBlock   bytes.Buffer
+	done          chan struct{}
 
 	mu                sync.Mutex
-	changed           sync.Cond // signals changes to outBuf or send windows
+	sendStateChanged  sync.Cond // signals changes to outBuf or send windows
 	outBuf            []byte
 	delayedHeaders    []byte // see HeadersDelay
 	streams           map[uint32]*Stream
@@ -84,19 +84,19 @@ type Conn struct {
 
 // A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
-	available int64 // bytes that the peer may still send
-	consumed  int64 // bytes read but not yet credited
+	availableBytes int64 // bytes that the peer may still send
+	consumedBytes  int64 // bytes read but not yet credited
 }
 
 // consume records that n more bytes have been read. It returns the increment to
 // send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (c *receiveWindow) consume(n int64) uint32 {
-	if c.consumed += n; c.consumed == 0 || c.consumed < c.available/2 {
+	if c.consumedBytes += n; c.consumedBytes == 0 || c.consumedBytes < c.availableBytes/2 {
 		return 0
 	}
-	n = c.consumed
-	c.available += n
-	c.consumed = 0
+	n = c.consumedBytes
+	c.availableBytes += n
+	c.consumedBytes = 0
 	return uint32(n) // at most the window size
 }
 
@@ -115,7 +115,7 @@ func NewClientConn(nc net.Conn) (*Conn, error) {
 // handler must call [Stream.Respond].
 func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 	c := newConn(nc)
-	c.handler = handler
+	c.tunnelHandler = handler
 	if _, err := io.ReadFull(nc, make([]byte, len(http2.ClientPreface))); err != nil {
 		return nil, err
 	}
@@ -126,20 +126,20 @@ func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 func newConn(nc net.Conn) *Conn {
 	c := &Conn{
 		netConn: nc, streams: map[uint32]*Stream{}, done: make(chan struct{}),
-		recvWindow: receiveWindow{available: ConnWindow},
+		recvWindow: receiveWindow{availableBytes: ConnWindow},
 		sendWindow: defaultWindow, initialSendWindow: defaultWindow, peerMaxFrameSize: 16 << 10,
 	}
-	c.changed.L = &c.mu
+	c.sendStateChanged.L = &c.mu
 	c.hpackEncoder = hpack.NewEncoder(&c.headerBlock)
 	c.framer = http2.NewFramer(frameWriter{c}, bufio.NewReaderSize(nc, 64<<10))
 	c.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
-	c.framer.SetMaxReadFrameSize(MaxFrame)
+	c.framer.SetMaxReadFrameSize(MaxFrameSize)
 	return c
 }
 
 func (c *Conn) start(more ...http2.Setting) error {
 	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindow},
-		http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrame})
+		http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrameSize})
 	c.mu.Lock()
 	err := errors.Join(c.framer.WriteSettings(more...), c.framer.WriteWindowUpdate(0, ConnWindow-defaultWindow))
 	c.mu.Unlock()
@@ -154,11 +154,11 @@ func (c *Conn) start(more ...http2.Setting) error {
 
 // A frameWriter appends the framer's output to a connection's output buffer.
 // The caller must hold the connection's mu.
-type frameWriter struct{ c *Conn }
+type frameWriter struct{ conn *Conn }
 
 func (o frameWriter) Write(p []byte) (int, error) {
-	o.c.outBuf = append(o.c.outBuf, p...)
-	o.c.changed.Broadcast()
+	o.conn.outBuf = append(o.conn.outBuf, p...)
+	o.conn.sendStateChanged.Broadcast()
 	return len(p), nil
 }
 
@@ -170,7 +170,7 @@ func (c *Conn) writeLoop() {
 	var spare []byte
 	for {
 		for len(c.outBuf) == 0 && c.err == nil {
-			c.changed.Wait()
+			c.sendStateChanged.Wait()
 		}
 		c.mu.Unlock()
 		runtime.Gosched() // let concurrent frames share a TLS record
@@ -184,7 +184,7 @@ func (c *Conn) writeLoop() {
 		_, err := c.netConn.Write(p)
 		c.mu.Lock()
 		spare = p
-		c.changed.Broadcast()
+		c.sendStateChanged.Broadcast()
 		if err != nil {
 			c.closeWithErrorLocked(err)
 			return
@@ -233,7 +233,7 @@ func (c *Conn) closeWithErrorLocked(err error) {
 	for _, s := range c.streams {
 		s.abortLocked(err)
 	}
-	c.changed.Broadcast()
+	c.sendStateChanged.Broadcast()
 }
 
 var errClosed = errors.New("peer: closed")
@@ -315,7 +315,7 @@ func (c *Conn) handleFrame(f http2.Frame) error {
 		} else if s != nil {
 			s.sendWindow += int64(f.Increment)
 		}
-		c.changed.Broadcast()
+		c.sendStateChanged.Broadcast()
 	case *http2.MetaHeadersFrame:
 		return c.handleHeaders(f, s)
 	case *http2.DataFrame:
@@ -348,17 +348,17 @@ func (c *Conn) handleSettings(f *http2.SettingsFrame) error {
 	if v, ok := f.Value(http2.SettingMaxFrameSize); ok {
 		c.peerMaxFrameSize = int(v)
 	}
-	c.changed.Broadcast()
+	c.sendStateChanged.Broadcast()
 	return c.framer.WriteSettingsAck()
 }
 
 func (c *Conn) handleHeaders(f *http2.MetaHeadersFrame, s *Stream) error {
-	if c.handler != nil && s == nil {
+	if c.tunnelHandler != nil && s == nil {
 		if f.PseudoValue("method") != "CONNECT" || len(f.PseudoFields()) != 2 {
 			return c.framer.WriteRSTStream(f.StreamID, http2.ErrCodeProtocol)
 		}
 		s = c.newStream(f.StreamID)
-		go c.handler(s, f.PseudoValue("authority"))
+		go c.tunnelHandler(s, f.PseudoValue("authority"))
 	}
 	if s == nil {
 		return nil // the stream has been reset
@@ -369,33 +369,33 @@ func (c *Conn) handleHeaders(f *http2.MetaHeadersFrame, s *Stream) error {
 	if f.StreamEnded() {
 		s.markRemoteClosed()
 	}
-	s.ready.Broadcast()
+	s.readable.Broadcast()
 	return nil
 }
 
 func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 	n, data := int64(f.Length), f.Data()
-	if c.recvWindow.available -= n; c.recvWindow.available < 0 {
+	if c.recvWindow.availableBytes -= n; c.recvWindow.availableBytes < 0 {
 		return fmt.Errorf("%w: the connection's", ErrFlowControl)
 	}
 	if s == nil {
-		return c.returnCredit(nil, n)
+		return c.sendWindowUpdates(nil, n)
 	}
-	if s.recvWindow.available -= n; s.recvWindow.available < 0 {
+	if s.recvWindow.availableBytes -= n; s.recvWindow.availableBytes < 0 {
 		return fmt.Errorf("%w: a stream's", ErrFlowControl)
 	}
 	s.recvBuf.Write(data)
 	if f.StreamEnded() {
 		s.markRemoteClosed()
 	}
-	s.ready.Broadcast()
-	return c.returnCredit(s, n-int64(len(data))) // padding counts as read
+	s.readable.Broadcast()
+	return c.sendWindowUpdates(s, n-int64(len(data))) // padding counts as read
 }
 
 // returnCredit records that n bytes have been read, and sends the WINDOW_UPDATE
 // frames that are due for the connection and for s. s may be nil. The caller
 // must hold c.mu.
-func (c *Conn) returnCredit(s *Stream, n int64) error {
+func (c *Conn) sendWindowUpdates(s *Stream, n int64) error {
 	if n == 0 || c.err != nil {
 		return nil //nolint:nilerr // a closed connection needs no credit
 	}

@@ -14,7 +14,7 @@ import (
 
 // connectPair returns a client connection to a server that accepts each tunnel
 // and passes it to handler.
-func connectPair(t *testing.T, handler func(*Stream, string)) *Conn {
+func connectClientToServer(t *testing.T, handler func(*Stream, string)) *Conn {
 	t.Helper()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -67,7 +67,7 @@ func echoHandler(s *Stream, authority string) {
 // TestEchoBeyondWindowSize verifies that concurrent tunnels each echo more data
 // than any flow control window holds, and then close normally.
 func TestEchoBeyondWindowSize(t *testing.T) {
-	c := connectPair(t, echoHandler)
+	c := connectClientToServer(t, echoHandler)
 	const size, tunnels = 20 << 20, 3
 	failed := make(chan error)
 	for range tunnels {
@@ -98,12 +98,12 @@ func TestEchoBeyondWindowSize(t *testing.T) {
 // TestCreditReturnedAfterThirdOfWindow verifies that credit is returned when a
 // third of the window has been read, and not earlier.
 func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
-	c := receiveWindow{available: StreamWindow}
+	c := receiveWindow{availableBytes: StreamWindow}
 	for sent := 0; ; sent += 1000 {
-		c.available -= 1000
+		c.availableBytes -= 1000
 		if n := c.consume(1000); n > 0 {
-			if n < StreamWindow/3 || n > StreamWindow/3+2000 || c.available != StreamWindow {
-				t.Errorf("credit for %d bytes; the window is %d", n, c.available)
+			if n < StreamWindow/3 || n > StreamWindow/3+2000 || c.availableBytes != StreamWindow {
+				t.Errorf("credit for %d bytes; the window is %d", n, c.availableBytes)
 			}
 			return
 		}
@@ -117,7 +117,7 @@ func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
 // its window, and that resetting the tunnel returns those bytes to the
 // connection's window.
 func TestResetReleasesUnreadData(t *testing.T) {
-	c := connectPair(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindow)) })
+	c := connectClientToServer(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindow)) })
 	s, err := c.Connect("10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 		t.Helper()
 		for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
 			c.mu.Lock()
-			got := c.recvWindow.available
+			got := c.recvWindow.availableBytes
 			c.mu.Unlock()
 			if got == want {
 				return
@@ -139,7 +139,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	window(ConnWindow - StreamWindow)
 	s.Reset(http2.ErrCodeCancel)
 	c.mu.Lock()
-	left := c.recvWindow.available + c.recvWindow.consumed
+	left := c.recvWindow.availableBytes + c.recvWindow.consumedBytes
 	c.mu.Unlock()
 	if left != ConnWindow {
 		t.Errorf("%d bytes have not been given back", ConnWindow-left)
@@ -150,7 +150,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 // reset, and only then the reset error. This matters when a proxy responds and
 // closes immediately.
 func TestReadBeforeReset(t *testing.T) {
-	c := connectPair(t, func(s *Stream, _ string) {
+	c := connectClientToServer(t, func(s *Stream, _ string) {
 		_, _ = s.Write([]byte("answer")) // the client detects missing data
 		s.Reset(http2.ErrCodeNo)
 	})

@@ -21,7 +21,7 @@ type Stream struct {
 	id   uint32
 
 	// The connection's mu guards the following fields.
-	ready           sync.Cond // signals headers, data or an error
+	readable        sync.Cond // signals headers, data or an error
 	status          string
 	responseHeaders []hpack.HeaderField // excluding pseudo-headers
 	recvBuf         bytes.Buffer
@@ -44,8 +44,8 @@ var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 // newStream creates a stream with the given ID and registers it. The caller
 // must hold c.mu.
 func (c *Conn) newStream(id uint32) *Stream {
-	s := &Stream{conn: c, id: id, recvWindow: receiveWindow{available: StreamWindow}, sendWindow: c.initialSendWindow}
-	s.ready.L = &c.mu
+	s := &Stream{conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindow}, sendWindow: c.initialSendWindow}
+	s.readable.L = &c.mu
 	c.streams[id] = s
 	return s
 }
@@ -105,7 +105,7 @@ func (c *Conn) flushDelayedHeaders() {
 	defer c.mu.Unlock()
 	c.outBuf = append(c.outBuf, c.delayedHeaders...)
 	c.delayedHeaders = nil
-	c.changed.Broadcast()
+	c.sendStateChanged.Broadcast()
 }
 
 // AwaitResponse waits for the response to the stream's CONNECT request. It
@@ -114,7 +114,7 @@ func (s *Stream) AwaitResponse() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	for s.status == "" && s.err == nil {
-		s.ready.Wait()
+		s.readable.Wait()
 	}
 	if s.status == "" {
 		return fmt.Errorf("CONNECT: %w", s.err)
@@ -167,7 +167,7 @@ func (s *Stream) RemoteClosed() bool {
 }
 
 // Unread returns the number of bytes that have been received but not yet read.
-func (s *Stream) Unread() int {
+func (s *Stream) UnreadBytes() int {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.recvBuf.Len()
@@ -185,10 +185,10 @@ func (s *Stream) Read(p []byte) (int, error) {
 		case s.err != nil:
 			return 0, s.err
 		}
-		s.ready.Wait()
+		s.readable.Wait()
 	}
 	n, _ := s.recvBuf.Read(p)
-	return n, s.conn.returnCredit(s, int64(n))
+	return n, s.conn.sendWindowUpdates(s, int64(n))
 }
 
 // Write implements io.Writer.
@@ -197,8 +197,8 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for n < len(p) {
-		for s.err == nil && !s.localClosed && (s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= outputLimit) {
-			c.changed.Wait()
+		for s.err == nil && !s.localClosed && (s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= maxOutputBufferBytes) {
+			c.sendStateChanged.Wait()
 		}
 		switch {
 		case s.err != nil:
@@ -247,7 +247,7 @@ func (s *Stream) resetLocked(code http2.ErrCode) {
 	}
 	if n := s.recvBuf.Len(); n > 0 {
 		s.recvBuf.Reset()
-		_ = s.conn.returnCredit(nil, int64(n)) // writes to a buffer and cannot fail
+		_ = s.conn.sendWindowUpdates(nil, int64(n)) // writes to a buffer and cannot fail
 	}
 }
 
@@ -258,8 +258,8 @@ func (s *Stream) abortLocked(err error) {
 		s.err = err
 	}
 	delete(s.conn.streams, s.id)
-	s.ready.Broadcast()
-	s.conn.changed.Broadcast()
+	s.readable.Broadcast()
+	s.conn.sendStateChanged.Broadcast()
 }
 
 // markRemoteClosed records that the peer has sent END_STREAM. The caller must

@@ -28,7 +28,7 @@ var portClaims sync.Map
 //
 // The ports are below the ephemeral range (ip_local_port_range, which starts at
 // 32768), so no outgoing connection can take them.
-func Ports(n int) ([]int, error) {
+func ClaimPorts(n int) ([]int, error) {
 	const lowest, highest = 10_000, 32_000
 	ports := make([]int, 0, n)
 	for tries := 0; len(ports) < n; tries++ {
@@ -56,9 +56,9 @@ func Ports(n int) ([]int, error) {
 }
 
 // Address claims a port with [Ports] and returns it as an address on 127.0.0.1.
-func Address(t testing.TB) string {
+func ClaimAddress(t testing.TB) string {
 	t.Helper()
-	ports, err := Ports(1)
+	ports, err := ClaimPorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func Address(t testing.TB) string {
 // returns its first three octets, such as "127.9.142". The claim lasts until
 // the test ends. All prefixes have the same number of digits, so a message that
 // contains an address has the same length in every network.
-func Network(t testing.TB) string {
+func ClaimLoopbackNetwork(t testing.TB) string {
 	t.Helper()
 	const lowest, highest = 100, 256
 	for _, i := range rand.Perm(highest - lowest) {

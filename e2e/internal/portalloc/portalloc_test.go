@@ -11,7 +11,7 @@ import (
 func TestPortsAreDistinct(t *testing.T) {
 	var all []int
 	for range 100 {
-		ports, err := Ports(5)
+		ports, err := ClaimPorts(5)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -25,7 +25,7 @@ func TestPortsAreDistinct(t *testing.T) {
 
 func TestNetworksCanBindSamePort(t *testing.T) {
 	for range 30 {
-		l, err := net.Listen("tcp", Network(t)+".3:15008")
+		l, err := net.Listen("tcp", ClaimLoopbackNetwork(t)+".3:15008")
 		if err != nil {
 			t.Fatal(err)
 		}

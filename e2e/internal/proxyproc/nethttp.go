@@ -14,8 +14,8 @@ import (
 // NetHTTP returns the subject for the standard library baseline. binary must be
 // built from bench/cmd/nethttp. The baseline supports one policy, one service
 // and no telemetry.
-func NetHTTP(binary string) Subject {
-	start := func(ctx context.Context, s Setup) (Proxy, error) {
+func NetHTTP(binary string) ProxyKind {
+	start := func(ctx context.Context, s ProxySetup) (Proxy, error) {
 		p, err := newProcess("nethttp", map[string][]byte{
 			"cert-chain.pem": s.Identity.CertPEM, "key.pem": s.Identity.KeyPEM, "root-cert.pem": s.RootPEM,
 		})
@@ -24,21 +24,21 @@ func NetHTTP(binary string) Subject {
 		}
 		c := s.Config
 		args := []string{
-			"-listen", c.Address(), "-pod", netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(), "-certs", p.dir,
+			"-listen", c.HBONEAddress(), "-pod", netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(), "-certs", p.dir,
 			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
-			"-protocol", map[testmesh.Port]string{
+			"-protocol", map[testmesh.PortProtocol]string{
 				testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp",
-			}[c.Port],
+			}[c.PortProtocol],
 		}
 		if c.Policy.MatchPrincipal {
 			args = append(args, "-principal", testmesh.ClientSPIFFE)
 		}
 		return p, p.start(ctx, s, exec.Command(binary, args...),
 			func(ctx context.Context) error { // trusted binary; killed by Stop
-				return probeTCP(ctx, c.Address())
+				return probeTCP(ctx, c.HBONEAddress())
 			})
 	}
-	return Subject{Name: "nethttp", Start: start, CheckSetup: func(s Setup) string {
+	return ProxyKind{Name: "nethttp", Start: start, CheckSetup: func(s ProxySetup) string {
 		switch {
 		case s.Config.Policy.Count > 1:
 			return "it knows one policy only"

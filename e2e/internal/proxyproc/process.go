@@ -43,7 +43,7 @@ func newProcess(name string, files map[string][]byte) (*process, error) {
 
 // start runs cmd in the process's directory and polls ready until it returns
 // nil.
-func (p *process) start(ctx context.Context, s Setup, cmd *exec.Cmd, ready func(context.Context) error) error {
+func (p *process) start(ctx context.Context, s ProxySetup, cmd *exec.Cmd, ready func(context.Context) error) error {
 	log, err := os.Create(p.logFile())
 	if err != nil {
 		p.removeDir()
@@ -109,7 +109,7 @@ func (p *process) Log() string {
 }
 
 // End implements [Terminator] by sending SIGTERM.
-func (p *process) End(ctx context.Context) error {
+func (p *process) Terminate(ctx context.Context) error {
 	p.exitRequested = true
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return fmt.Errorf("%s: %w", p.name, err)

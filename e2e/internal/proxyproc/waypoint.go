@@ -22,8 +22,8 @@ import (
 // container, as "proxy waypoint" with the environment and the files of Istio's
 // template. It receives its configuration over delta ADS and reads its
 // certificates from the files that a SPIFFE provider would mount.
-func Waypoint(binary string) Subject {
-	return Subject{Name: "waypoint", SupportsXDS: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
+func Waypoint(binary string) ProxyKind {
+	return ProxyKind{Name: "waypoint", SupportsXDS: true, Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
 		if s.ControlPlane != nil {
 			return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
 		}
@@ -32,7 +32,7 @@ func Waypoint(binary string) Subject {
 			return nil, err
 		}
 		workloads := []testmesh.Workload{
-			{Name: "helloworld-1", Address: s.Config.Pod, ServiceAccount: "helloworld", CanonicalName: "helloworld"},
+			{Name: "helloworld-1", Address: s.Config.PodIP, ServiceAccount: "helloworld", CanonicalName: "helloworld"},
 		}
 		if s.ClientAddr.IsValid() {
 			workloads = append(workloads, testmesh.Workload{
@@ -55,9 +55,9 @@ func Waypoint(binary string) Subject {
 // startWaypoint starts binary and waits until it is ready. If onStop is
 // non-nil, it is called after the process has been stopped.
 func startWaypoint(
-	ctx context.Context, s Setup, binary string, control *testmesh.ControlPlane, onStop func(),
+	ctx context.Context, s ProxySetup, binary string, control *testmesh.ControlPlane, onStop func(),
 ) (Proxy, error) {
-	ports, err := portalloc.Ports(4)
+	ports, err := portalloc.ClaimPorts(4)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func startWaypoint(
 		cmd.Env = append(cmd.Env, "CA_ADDR="+s.CAAddress)
 	}
 	cmd.Env = append(cmd.Env, s.Env...)
-	w := &waypointProcess{process: p, control: control, adminPort: ports[0], statusPort: ports[1]}
+	w := &waypointProcess{process: p, controlPlane: control, adminPort: ports[0], statusPort: ports[1]}
 	err = p.start(ctx, s, cmd, func(ctx context.Context) error {
 		select {
 		case nack := <-control.NACKs:
@@ -124,12 +124,12 @@ func startWaypoint(
 
 type waypointProcess struct {
 	*process
-	control               *testmesh.ControlPlane
+	controlPlane          *testmesh.ControlPlane
 	adminPort, statusPort int
 }
 
 // ControlPlane returns the control plane that configures the waypoint.
-func (w *waypointProcess) ControlPlane() *testmesh.ControlPlane { return w.control }
+func (w *waypointProcess) ControlPlane() *testmesh.ControlPlane { return w.controlPlane }
 
 // Profile implements [Profiler] using the admin port.
 func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, error) {
@@ -145,7 +145,7 @@ func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, er
 
 // Admin sends a request to the admin port and returns the response body, like
 // the method of envoy.Process. It supports only GET.
-func (w *waypointProcess) Admin(ctx context.Context, method, path string) ([]byte, error) {
+func (w *waypointProcess) AdminRequest(ctx context.Context, method, path string) ([]byte, error) {
 	if method != http.MethodGet {
 		return nil, fmt.Errorf("%s %s: only GET is known", method, path)
 	}
@@ -160,7 +160,7 @@ func (w *waypointProcess) Allocations() (uint64, error) {
 
 // InUse implements [MemoryReporter]. It forces a garbage collection and then
 // reads the Go runtime metrics.
-func (w *waypointProcess) InUse() (int64, error) {
+func (w *waypointProcess) BytesInUse() (int64, error) {
 	if _, err := w.Profile("heap?gc=1", 0); err != nil {
 		return 0, err
 	}

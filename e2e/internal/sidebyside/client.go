@@ -27,7 +27,7 @@ func (s *Side) Client() *Client {
 		Config:    s.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint"),
 	}
 	c.pool.Dial = func() (net.Conn, error) {
-		conn, err := d.Dial("tcp", s.config.Address())
+		conn, err := d.Dial("tcp", s.config.HBONEAddress())
 		if err == nil {
 			c.lastPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) // a port fits in int32
 		}
@@ -39,14 +39,14 @@ func (s *Side) Client() *Client {
 
 // Port returns the local port of the client's most recent connection. Tests use
 // it to find the client's entries in a log.
-func (c *Client) Port() int { return int(c.lastPort.Load()) }
+func (c *Client) LastLocalPort() int { return int(c.lastPort.Load()) }
 
 // userAgentHeader is sent with each CONNECT request, for the benefit of log
 // formats that print headers.
 var userAgentHeader = [2]string{"user-agent", "Go-http-client/2.0"}
 
 // Tunnel opens a CONNECT tunnel to authority.
-func (c *Client) Tunnel(authority string) (net.Conn, error) {
+func (c *Client) OpenTunnel(authority string) (net.Conn, error) {
 	s, err := c.pool.Connect(authority, userAgentHeader)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (c *Client) Tunnel(authority string) (net.Conn, error) {
 // HTTP returns an HTTP client whose connections are tunnels to authority. If h2
 // is true, the client uses HTTP/2 with prior knowledge.
 func (c *Client) HTTP(authority string, h2 bool) *http.Client {
-	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.Tunnel(authority) }, h2)
+	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.OpenTunnel(authority) }, h2)
 	c.side.t.Cleanup(client.CloseIdleConnections)
 	return client
 }

@@ -22,7 +22,7 @@ import (
 
 // object is a JSON object in an xDS configuration.
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // ReadYAML decodes the YAML file into v. It fails the test if the file has a
 // field that v lacks.
@@ -57,31 +57,31 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 	if http2 {
 		protocol = "http2_protocol_options"
 	}
-	return object{
+	return jsonObject{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
-		"typed_extension_protocol_options": object{
-			options: object{
-				"@type": "type.googleapis.com/" + options, "explicit_http_config": object{protocol: object{}},
+		"typed_extension_protocol_options": jsonObject{
+			options: jsonObject{
+				"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{protocol: jsonObject{}},
 			},
 		},
-		"load_assignment": object{"cluster_name": name,
-			"endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
-				"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}},
+		"load_assignment": jsonObject{"cluster_name": name,
+			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+				"address": jsonObject{"socket_address": jsonObject{"address": host, "port_value": n}}}}}}}},
 	}
 }
 
 // ConnectionManager returns the HTTP connection manager in r that handles the
 // service's requests, after removing its tracing and access log settings.
 func ConnectionManager(r *testmesh.Resources) map[string]any {
-	i := slices.IndexFunc(r.Listeners, func(l object) bool { return l["name"] == "main_internal" })
-	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(object)["filters"].([]any)[0].(object)["typed_config"].(object)
+	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
+	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 	delete(hcm, "tracing")
 	delete(hcm, "access_log")
 	return hcm
 }
 
 // An Outcome is the observed result of one request.
-type Outcome struct {
+type RequestOutcome struct {
 	Case, Request string
 	// Values holds the values to compare, under keys such as "status", "body"
 	// or a header name.
@@ -92,7 +92,7 @@ type Outcome struct {
 // request. It also compares the counters whose names contain one of the strings
 // in counters. The expected differences are listed in file, in the format
 // described at [Differences].
-func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []string, file string) {
+func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counters []string, file string) {
 	t.Helper()
 	known := ReadDifferences(t, file)
 	for i, envoyResult := range outcomes[l.Envoy] {
@@ -101,7 +101,7 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []str
 			t.Logf("%s, %s: %.1000v", envoyResult.Case, envoyResult.Request, envoyResult.Values)
 		}
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.Values)) {
-			a, b := l.Envoy.Normalize(envoyResult.Values[key]), l.Waypoint.Normalize(waypointResult.Values[key])
+			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.Values[key]), l.Waypoint.MaskNetworkPrefix(waypointResult.Values[key])
 			if a != b && !known.Has(envoyResult.Case, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.Case, envoyResult.Request, key, a, b)
 			}
@@ -121,13 +121,13 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []str
 
 // fetchCounters returns the proxy's nonzero counters whose names contain one of
 // substrings.
-func (s *Side) fetchCounters(substrings []string) object {
+func (s *Side) fetchCounters(substrings []string) jsonObject {
 	s.t.Helper()
 	text, err := s.Proxy.(interface {
-		Admin(ctx context.Context, method, path string) ([]byte, error)
-	}).Admin(s.t.Context(), http.MethodGet, "/stats")
+		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
+	}).AdminRequest(s.t.Context(), http.MethodGet, "/stats")
 	testutil.NoError(s.t, err)
-	out := object{}
+	out := jsonObject{}
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		// istiod ends alt_stat_name with ";" so that Istio's regular

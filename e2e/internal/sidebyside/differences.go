@@ -17,22 +17,22 @@ import (
 //	case | key | Envoy's value | gowaypoint's value
 //
 // The case and key are [path.Match] patterns. The value "*" matches any value.
-type Differences struct {
+type ExpectedDifferences struct {
 	file    string
-	entries []*difference
+	entries []*expectedDifference
 }
 
-type difference struct {
+type expectedDifference struct {
 	line, casePattern, keyPattern, envoyValue, waypointValue string
 	seen                                                     bool
 }
 
 // ReadDifferences reads a file in the format described at [Differences].
-func ReadDifferences(t testing.TB, file string) *Differences {
+func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()
 	text, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)
-	all, reason := &Differences{file: file}, false
+	all, reason := &ExpectedDifferences{file: file}, false
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSuffix(line, "\n")
 		fields := strings.Split(line, " | ")
@@ -44,7 +44,7 @@ func ReadDifferences(t testing.TB, file string) *Differences {
 		case len(fields) != 4 || !reason:
 			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
 		default:
-			all.entries = append(all.entries, &difference{line, fields[0], fields[1], fields[2], fields[3], false})
+			all.entries = append(all.entries, &expectedDifference{line, fields[0], fields[1], fields[2], fields[3], false})
 		}
 	}
 	return all
@@ -52,7 +52,7 @@ func ReadDifferences(t testing.TB, file string) *Differences {
 
 // Has reports whether the given difference is listed, and marks the matching
 // entries as seen.
-func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool {
+func (d *ExpectedDifferences) Has(caseName, key, envoyValue, waypointValue string) bool {
 	found := false
 	for _, l := range d.entries {
 		w, err1 := path.Match(l.casePattern, caseName)
@@ -69,7 +69,7 @@ func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool 
 }
 
 // CheckAllSeen fails the test if a listed difference was never observed.
-func (d *Differences) CheckAllSeen(t testing.TB) {
+func (d *ExpectedDifferences) CheckAllSeen(t testing.TB) {
 	t.Helper()
 	for _, l := range d.entries {
 		if !l.seen {

@@ -12,16 +12,16 @@ import (
 // EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
 // Call it from Options.Edit. localities are the initial LocalityLbEndpoints.
 func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
-	source := object{"ads": object{}}
+	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.
 	if s.Name == "Envoy" {
-		source = object{"path_config_source": object{"path": s.writeEndpoints(name, localities)}}
+		source = jsonObject{"path_config_source": jsonObject{"path": s.writeEndpoints(name, localities)}}
 	} else {
 		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
 	}
-	return object{
+	return jsonObject{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "EDS",
-		"eds_cluster_config": object{"service_name": name, "eds_config": source},
+		"eds_cluster_config": jsonObject{"service_name": name, "eds_config": source},
 	}
 }
 
@@ -33,14 +33,14 @@ func (s *Side) SetEndpoints(name string, localities []any) {
 		s.writeEndpoints(name, localities)
 		return
 	}
-	update, err := (&testmesh.Resources{Endpoints: []object{loadAssignment(name, localities)}}).ToXDS()
+	update, err := (&testmesh.Resources{Endpoints: []jsonObject{loadAssignment(name, localities)}}).ToXDS()
 	testutil.NoError(s.t, err)
 	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
 	testutil.NoError(s.t, err)
 }
 
-func loadAssignment(name string, localities []any) object {
-	return object{
+func loadAssignment(name string, localities []any) jsonObject {
+	return jsonObject{
 		"@type":        "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
 		"cluster_name": name, "endpoints": localities,
 	}
@@ -50,7 +50,7 @@ func loadAssignment(name string, localities []any) object {
 // only notices a rename.
 func (s *Side) writeEndpoints(name string, localities []any) string {
 	s.t.Helper()
-	text, err := json.Marshal(object{"resources": []any{loadAssignment(name, localities)}})
+	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})
 	testutil.NoError(s.t, err)
 	path := filepath.Join(s.Dir, name+".json")
 	testutil.NoError(s.t, os.WriteFile(path+".new", text, 0o600))

@@ -22,35 +22,35 @@ import (
 
 // Authority is the address and port of the test service. Clients use it as the
 // authority of CONNECT requests.
-const Authority = "10.96.0.1:8080"
+const ServiceAuthority = "10.96.0.1:8080"
 
 // Options configures the proxies and pods of a [Lab].
 type Options struct {
 	// Port is the declared protocol of the service's port.
-	Port testmesh.Port
+	PortProtocol testmesh.PortProtocol
 	// Method is the HTTP method that the authorization policy allows. The
 	// default is GET.
-	Method string
+	AllowedMethod string
 	// Edit, if not nil, modifies the configuration that istiod generated. It is
 	// called for each side.
-	Edit func(s *Side, r *testmesh.Resources)
+	EditResources func(s *Side, r *testmesh.Resources)
 	// Serve is the pod's application. It is called for each tunnel, and the
 	// tunnel is closed when it returns.
-	Serve func(s *Side, c *Conn)
+	ServeTunnel func(s *Side, c *Conn)
 	// Runtime holds Envoy runtime values, such as the flush interval for spans.
 	// gowaypoint has no equivalent and ignores them.
-	Runtime map[string]any
+	EnvoyRuntime map[string]any
 }
 
 // A Side is one of the two proxies, together with its client and destination
 // pod.
 type Side struct {
 	// Name is "Envoy" or "ours".
-	Name    string
-	Network string // first three octets of its addresses
-	Proxy   proxyproc.Proxy
-	Dir     string // temporary directory for this side
-	Pod     *Pod
+	Name          string
+	NetworkPrefix string // first three octets of its addresses
+	Proxy         proxyproc.Proxy
+	Dir           string // temporary directory for this side
+	Pod           *Pod
 
 	t              testing.TB
 	clientIdentity *testmesh.Identity
@@ -98,23 +98,23 @@ func Start(t testing.TB, o Options) *Lab {
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
 		s := &Side{
-			Name: name, Network: portalloc.Network(t), Dir: t.TempDir(), t: t, clientIdentity: client,
+			Name: name, NetworkPrefix: portalloc.ClaimLoopbackNetwork(t), Dir: t.TempDir(), t: t, clientIdentity: client,
 			podTLSConfig: pod.TLSConfig(waypoint.SPIFFE),
 		}
 		s.config = testmesh.Config{
-			Listen: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), Pod: s.addr(2), Port: o.Port,
-			Policy: testmesh.Policy{Method: o.Method},
+			ListenIP: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.addr(2), PortProtocol: o.PortProtocol,
+			Policy: testmesh.Policy{Method: o.AllowedMethod},
 		}
-		if o.Edit != nil {
-			s.config.Edit = func(r *testmesh.Resources) { o.Edit(s, r) }
+		if o.EditResources != nil {
+			s.config.EditResources = func(r *testmesh.Resources) { o.EditResources(s, r) }
 		}
-		s.Pod = startPod(t, s, s.podTLSConfig, o.Serve)
-		setup := proxyproc.Setup{Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.addr(1)}
+		s.Pod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
+		setup := proxyproc.ProxySetup{Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.addr(1)}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {
 			lab.Envoy = s
-			start = func(ctx context.Context, setup proxyproc.Setup) (proxyproc.Proxy, error) {
-				return startEnvoy(ctx, setup, o.Runtime)
+			start = func(ctx context.Context, setup proxyproc.ProxySetup) (proxyproc.Proxy, error) {
+				return startEnvoy(ctx, setup, o.EnvoyRuntime)
 			}
 		} else {
 			lab.Waypoint = s
@@ -124,7 +124,7 @@ func Start(t testing.TB, o Options) *Lab {
 		})
 	}
 	wg.Wait()
-	lab.Each(func(s *Side) {
+	lab.ForEachSide(func(s *Side) {
 		if s.Proxy != nil {
 			t.Cleanup(func() {
 				s.Stop()
@@ -150,31 +150,33 @@ func (s *Side) PodTLS() *tls.Config {
 }
 
 // Each calls f for the Envoy side and then for the gowaypoint side.
-func (l *Lab) Each(f func(*Side)) {
+func (l *Lab) ForEachSide(f func(*Side)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
 // EachParallel calls f for both sides concurrently and waits for both calls to
 // return.
-func (l *Lab) EachParallel(f func(*Side)) {
+func (l *Lab) ForEachSideParallel(f func(*Side)) {
 	var wg sync.WaitGroup
-	l.Each(func(s *Side) { wg.Go(func() { f(s) }) })
+	l.ForEachSide(func(s *Side) { wg.Go(func() { f(s) }) })
 	wg.Wait()
 }
 
 // addr returns the address with the given host number in the side's network.
 func (s *Side) addr(host int) netip.Addr {
-	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.Network, host))
+	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.NetworkPrefix, host))
 }
 
 // Normalize replaces the side's network prefix in text with a placeholder that
 // is the same for both sides.
-func (s *Side) Normalize(text string) string { return strings.ReplaceAll(text, s.Network+".", "net.") }
+func (s *Side) MaskNetworkPrefix(text string) string {
+	return strings.ReplaceAll(text, s.NetworkPrefix+".", "net.")
+}
 
 // startEnvoy starts Envoy like proxyproc.Envoy, but with the given runtime
 // values.
-func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) (proxyproc.Proxy, error) {
+func startEnvoy(ctx context.Context, s proxyproc.ProxySetup, runtime map[string]any) (proxyproc.Proxy, error) {
 	r, err := s.Config.Resources()
 	if err != nil {
 		return nil, err
@@ -219,7 +221,7 @@ func Main(m *testing.M) {
 }
 
 // HBONEAddress returns the address of the proxy's HBONE port.
-func (s *Side) HBONEAddress() string { return s.config.Address() }
+func (s *Side) HBONEAddress() string { return s.config.HBONEAddress() }
 
 // WaypointBinary returns the path of the gowaypoint binary, which is built once
 // for all tests in the process.

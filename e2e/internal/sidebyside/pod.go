@@ -110,7 +110,7 @@ func (c *Conn) Reset() { c.resetOnReturn = true }
 // Socket returns the tunnel as a net.Conn for use by net/http and http2
 // servers. Closing that connection has no effect. The tunnel is closed when the
 // application returns.
-func (c *Conn) Socket() net.Conn { return netConnAdapter{c} }
+func (c *Conn) AsNetConn() net.Conn { return netConnAdapter{c} }
 
 type netConnAdapter struct{ *Conn }
 

@@ -67,9 +67,9 @@ type ControlPlane struct {
 	server *grpc.Server
 	addr   string
 
-	mu      sync.Mutex
-	byType  map[string]*resourceSet
-	streams map[*adsStream]bool
+	mu              sync.Mutex
+	resourcesByType map[string]*resourceSet
+	streams         map[*adsStream]bool
 
 	// NACKs receives the type URL and the error message of each NACK from a
 	// proxy. A NACK is dropped if the channel is full.
@@ -81,16 +81,16 @@ type ControlPlane struct {
 
 // A resourceSet holds the resources of one type in insertion order.
 type resourceSet struct {
-	list  []*discoveryv3.Resource
-	index map[string]int
+	list        []*discoveryv3.Resource
+	indexByName map[string]int
 }
 
 func (s *resourceSet) put(r *discoveryv3.Resource) {
-	if i, ok := s.index[r.GetName()]; ok {
+	if i, ok := s.indexByName[r.GetName()]; ok {
 		s.list[i] = r
 		return
 	}
-	s.index[r.GetName()] = len(s.list)
+	s.indexByName[r.GetName()] = len(s.list)
 	s.list = append(s.list, r)
 }
 
@@ -133,7 +133,7 @@ func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 
 // startControlPlane starts a control plane that serves the resources in all.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
-	p := &ControlPlane{byType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16)}
+	p := &ControlPlane{resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16)}
 	for _, r := range all {
 		p.put(r)
 	}
@@ -150,10 +150,10 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 
 func (p *ControlPlane) put(r *discoveryv3.Resource) {
 	url := r.GetResource().GetTypeUrl()
-	if p.byType[url] == nil {
-		p.byType[url] = &resourceSet{index: map[string]int{}}
+	if p.resourcesByType[url] == nil {
+		p.resourcesByType[url] = &resourceSet{indexByName: map[string]int{}}
 	}
-	p.byType[url].put(r)
+	p.resourcesByType[url].put(r)
 }
 
 // resourceFromJSON converts o to an xDS resource, whose name is the value of
@@ -257,8 +257,8 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	for _, r := range all {
 		url := r.GetResource().GetTypeUrl()
 		kept[url+" "+r.GetName()] = true
-		if set := p.byType[url]; set != nil {
-			if i, ok := set.index[r.GetName()]; ok && proto.Equal(set.list[i], r) &&
+		if set := p.resourcesByType[url]; set != nil {
+			if i, ok := set.indexByName[r.GetName()]; ok && proto.Equal(set.list[i], r) &&
 				(url != typeEndpoint || !clusters[r.GetName()]) {
 				continue
 			}
@@ -268,8 +268,8 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 		}
 		changed = append(changed, r)
 	}
-	for url, set := range p.byType {
-		left := &resourceSet{index: map[string]int{}}
+	for url, set := range p.resourcesByType {
+		left := &resourceSet{indexByName: map[string]int{}}
 		for _, r := range set.list {
 			if kept[url+" "+r.GetName()] {
 				left.put(r)
@@ -277,7 +277,7 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 				removed[url] = append(removed[url], r.GetName())
 			}
 		}
-		p.byType[url] = left
+		p.resourcesByType[url] = left
 	}
 	p.mu.Unlock()
 	_, err := p.push(changed, removed)
@@ -285,7 +285,7 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 }
 
 // IsSettled reports whether every response sent has been ACKed or NACKed.
-func (p *ControlPlane) IsSettled() bool { return p.unackedCount.Load() == 0 }
+func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedCount.Load() == 0 }
 
 // A pendingPush holds responses for a stream to send without a preceding
 // request.
@@ -380,14 +380,14 @@ func (p *ControlPlane) responseFor(
 	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: req.GetTypeUrl()}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	set := p.byType[req.GetTypeUrl()]
+	set := p.resourcesByType[req.GetTypeUrl()]
 	switch {
 	case set == nil:
 	case wildcard:
 		resp.Resources = slices.Clone(set.list)
 	default:
 		for _, name := range names {
-			if i, ok := set.index[name]; ok {
+			if i, ok := set.indexByName[name]; ok {
 				resp.Resources = append(resp.Resources, set.list[i])
 			}
 		}

@@ -44,7 +44,7 @@ type Identity struct {
 // that every handshake has the same cost.
 func (ca *CA) Issue(namespace, account string) (*Identity, error) {
 	id := &url.URL{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/" + namespace + "/sa/" + account}
-	c := ca.root.Issue(ca.template(0, id))
+	c := ca.root.Issue(ca.certificateTemplate(0, id))
 	return &Identity{SPIFFE: id.String(), CertPEM: c.PEM(), KeyPEM: c.KeyPEM(), Certificate: c.TLS(), ca: ca}, nil
 }
 

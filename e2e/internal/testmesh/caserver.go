@@ -20,7 +20,7 @@ import (
 // it signs every request without checking a token. It exists because a real
 // ztunnel cannot obtain its certificates in any other way.
 func (ca *CA) Serve(l net.Listener) error {
-	template := ca.template(0)
+	template := ca.certificateTemplate(0)
 	template.DNSNames = []string{"istiod.istio-system.svc"}
 	cert := ca.root.Issue(template).TLS()
 	s := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&cert)))
@@ -48,14 +48,14 @@ func (c certificateService) CreateCertificate(
 	if err != nil {
 		return nil, err
 	}
-	template := c.ca.template(time.Duration(r.GetValidityDuration())*time.Second, request.URIs...)
+	template := c.ca.certificateTemplate(time.Duration(r.GetValidityDuration())*time.Second, request.URIs...)
 	leaf := testpki.Certificate{Leaf: c.ca.root.Sign(template, request.PublicKey)}
 	return &securityv1.IstioCertificateResponse{CertChain: []string{string(leaf.PEM()), string(c.ca.RootPEM)}}, nil
 }
 
 // template returns the template of a workload certificate with the given
 // lifetime. If lifetime is 0 or too long, the certificate expires with the CA.
-func (ca *CA) template(lifetime time.Duration, uris ...*url.URL) x509.Certificate {
+func (ca *CA) certificateTemplate(lifetime time.Duration, uris ...*url.URL) x509.Certificate {
 	template := testpki.WorkloadTemplate()
 	template.URIs = uris
 	template.NotBefore, template.NotAfter = ca.root.Leaf.NotBefore, ca.root.Leaf.NotAfter

@@ -22,19 +22,19 @@ const ServicePort = 8080
 // Config holds the variable parts of the waypoint's configuration.
 type Config struct {
 	// Listen is the IP address on which the proxy serves HBONE.
-	Listen netip.Addr
+	ListenIP netip.Addr
 	// VIP is the service's address. Clients name it in CONNECT requests, but no
 	// packets are sent to it.
 	VIP netip.Addr
 	// Pod is the address of the service's only endpoint. The caller must serve
 	// HBONE there.
-	Pod    netip.Addr
+	PodIP  netip.Addr
 	Policy Policy
 	// Port is the declared protocol of the service's port.
-	Port      Port
-	Telemetry Telemetry
+	PortProtocol PortProtocol
+	Telemetry    Telemetry
 	// Edit, if non-nil, modifies the resources before a proxy receives them.
-	Edit func(*Resources)
+	EditResources func(*Resources)
 }
 
 // Resources holds xDS resources as JSON objects, each with an "@type" member.
@@ -50,20 +50,20 @@ func (c Config) Resources() (*Resources, error) {
 	if err != nil {
 		return nil, err
 	}
-	text := strings.NewReplacer("@HBONE@", c.Listen.String(), "@VIP@", c.VIP.String(), "@POD@", c.Pod.String(),
-		`"@RULES@"`, string(rules)).Replace(c.Port.renameResources(waypointTemplate))
+	text := strings.NewReplacer("@HBONE@", c.ListenIP.String(), "@VIP@", c.VIP.String(), "@POD@", c.PodIP.String(),
+		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.withProtocolInNames(waypointTemplate))
 	var r Resources
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil, fmt.Errorf("testdata/waypoint.json: %w", err)
 	}
-	if err := c.Port.applyProtocol(&r, c.Policy); err != nil {
+	if err := c.PortProtocol.applyProtocol(&r, c.Policy); err != nil {
 		return nil, err
 	}
 	if err := c.Telemetry.apply(&r); err != nil {
 		return nil, err
 	}
-	if c.Edit != nil {
-		c.Edit(&r)
+	if c.EditResources != nil {
+		c.EditResources(&r)
 	}
 	return &r, nil
 }
@@ -73,11 +73,11 @@ func (c Config) Resources() (*Resources, error) {
 func (c Config) Authority() string { return netip.AddrPortFrom(c.VIP, ServicePort).String() }
 
 // Address returns the address and port on which the proxy serves HBONE.
-func (c Config) Address() string { return netip.AddrPortFrom(c.Listen, HBONEPort).String() }
+func (c Config) HBONEAddress() string { return netip.AddrPortFrom(c.ListenIP, HBONEPort).String() }
 
 // EachObject calls f for every JSON object in the listeners and clusters,
 // parents first. It is meant for use in [Config.Edit].
-func (r *Resources) EachObject(f func(o map[string]any)) {
+func (r *Resources) ForEachJSONObject(f func(o map[string]any)) {
 	walkObjects(r.Listeners, f)
 	walkObjects(r.Clusters, f)
 }
@@ -85,7 +85,7 @@ func (r *Resources) EachObject(f func(o map[string]any)) {
 // AddFilter inserts an HTTP filter into the service's filter chain, ahead of
 // the filter whose name is before.
 func (r *Resources) AddFilter(before string, filter map[string]any) {
-	r.EachObject(func(o jsonObject) {
+	r.ForEachJSONObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
 			return
 		}

@@ -8,8 +8,8 @@ import (
 )
 
 func testConfig() Config {
-	return Config{Listen: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
-		Pod:    netip.MustParseAddr("127.0.0.2"),
+	return Config{ListenIP: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		PodIP:  netip.MustParseAddr("127.0.0.2"),
 		Policy: Policy{Count: 3, MatchPrincipal: true}}
 }
 
@@ -24,7 +24,7 @@ func TestControlPlaneLoadsEveryResource(t *testing.T) {
 	}
 	defer p.Close()
 	for url, want := range map[string]int{typeListener: 3, typeCluster: 4, typeEndpoint: 1} {
-		if got := len(p.byType[url].list); got != want {
+		if got := len(p.resourcesByType[url].list); got != want {
 			t.Errorf("%d resources of %s, want %d", got, url, want)
 		}
 	}
@@ -88,9 +88,9 @@ func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
 }
 
 func TestResourcesForEachPortProtocol(t *testing.T) {
-	for _, port := range []Port{HTTP, HTTP2, TCP} {
+	for _, port := range []PortProtocol{HTTP, HTTP2, TCP} {
 		c := testConfig()
-		c.Port, c.Policy.UsePathTemplates = port, true
+		c.PortProtocol, c.Policy.UsePathTemplates = port, true
 		r, err := c.Resources()
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +108,7 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 			"explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
 			t.Errorf("port %d: the pod gets HTTP/2: %v", port, got)
 		}
-		for _, no := range map[Port][]string{TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"}}[port] {
+		for _, no := range map[PortProtocol][]string{TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"}}[port] {
 			if strings.Contains(string(text), no) {
 				t.Errorf("port %d: %s is still there", port, no)
 			}

@@ -35,7 +35,7 @@ type jsonObject = map[string]any
 // an HTTP port. There is one RBAC policy per rule, whose permissions and
 // principals are each an AND of ORs.
 func (p Policy) httpRules() ([]byte, error) {
-	return p.encode(func(i int, last bool) []any {
+	return p.encodeRBACRules(func(i int, last bool) []any {
 		allOf := []any{
 			anyOf(jsonObject{
 				"header": jsonObject{
@@ -58,10 +58,10 @@ func (p Policy) tcpRules() ([]byte, error) {
 	if !p.MatchPrincipal {
 		return []byte("{}"), nil
 	}
-	return p.encode(func(int, bool) []any { return []any{jsonObject{"any": true}} })
+	return p.encodeRBACRules(func(int, bool) []any { return []any{jsonObject{"any": true}} })
 }
 
-func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error) {
+func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byte, error) {
 	policies := jsonObject{}
 	n := max(p.Count, 1)
 	for i := range n {
@@ -86,7 +86,7 @@ func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error)
 
 // TemplatePath is a request path that resembles the templates of
 // [Policy.UsePathTemplates] but matches none of them.
-const TemplatePath = "/shop/cart-items/7"
+const NearTemplatePath = "/shop/cart-items/7"
 
 // unmatchedPathRule returns the path rule of the i-th policy, which no request
 // matches.

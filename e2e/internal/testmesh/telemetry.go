@@ -60,7 +60,7 @@ func (t Telemetry) apply(r *Resources) error {
 		for _, l := range r.Listeners {
 			l["access_log"] = parts.AccessLog.Listener
 		}
-		r.EachObject(func(o jsonObject) {
+		r.ForEachJSONObject(func(o jsonObject) {
 			switch prefix, _ := o["stat_prefix"].(string); {
 			case prefix == "connect_terminate":
 				o["access_log"] = parts.AccessLog.Terminate
@@ -72,7 +72,7 @@ func (t Telemetry) apply(r *Resources) error {
 		})
 	}
 	if t.DisableMetrics {
-		r.EachObject(func(o jsonObject) {
+		r.ForEachJSONObject(func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
 				if list, ok := o[key].([]any); ok {
 					o[key] = slices.DeleteFunc(list, func(f any) bool {
@@ -83,7 +83,7 @@ func (t Telemetry) apply(r *Resources) error {
 		})
 	}
 	if t.Collector.IsValid() {
-		r.EachObject(func(o jsonObject) {
+		r.ForEachJSONObject(func(o jsonObject) {
 			if tracing, ok := o["tracing"].(jsonObject); ok {
 				tracing["provider"] = parts.Tracing.Provider
 				tracing["random_sampling"] = jsonObject{"value": t.EffectiveSamplePercent()}

@@ -17,8 +17,8 @@ import (
 // Restarts back off exponentially, as in a kubelet, but with delays short
 // enough for tests.
 const (
-	firstBackoff = 500 * time.Millisecond
-	maxBackoff   = 5 * time.Second
+	firstRestartBackoff = 500 * time.Millisecond
+	maxRestartBackoff   = 5 * time.Second
 )
 
 // A container is one container of a pod. The fields after spec are guarded by
@@ -27,14 +27,14 @@ type container struct {
 	pod  *pod
 	spec *corev1.Container
 
-	process         *process
-	stateSince      time.Time // when the process started or last exited
-	started         bool      // the startup probe has succeeded
-	ready           bool
-	restarts        int32
-	lastTermination *corev1.ContainerStateTerminated
-	startError      string                        // why the process could not be started
-	pullFailure     *corev1.ContainerStateWaiting // set if the image cannot be pulled
+	process            *process
+	stateSince         time.Time // when the process started or last exited
+	startupProbePassed bool      // the startup probe has succeeded
+	ready              bool
+	restarts           int32
+	lastTermination    *corev1.ContainerStateTerminated
+	startError         string                        // why the process could not be started
+	pullFailure        *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
 func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
@@ -42,15 +42,15 @@ func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", 
 // supervise runs the container and restarts it according to the pod's restart
 // policy. It returns when the pod is stopped or ctx is done.
 func (c *container) supervise(ctx context.Context) {
-	if !c.pull(ctx) {
+	if !c.pullImage(ctx) {
 		return
 	}
-	for backoff := firstBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	for backoff := firstRestartBackoff; ; backoff = min(2*backoff, maxRestartBackoff) {
 		code, err := c.runOnce(ctx)
 		if err != nil {
 			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
-		policy := c.pod.snapshot().pod.Spec.RestartPolicy
+		policy := c.pod.downwardAPIView().pod.Spec.RestartPolicy
 		restart := policy == corev1.RestartPolicyAlways ||
 			policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
 		if !restart {
@@ -76,7 +76,7 @@ func (c *container) supervise(ctx context.Context) {
 // pull simulates the image pull and reports whether the container may start. It
 // waits for the image's PullTime. For an unknown image, it reports ErrImagePull
 // and then ImagePullBackOff until the pod is deleted, as a kubelet does.
-func (c *container) pull(ctx context.Context) bool {
+func (c *container) pullImage(ctx context.Context) bool {
 	wait := func(done <-chan time.Time) bool {
 		select {
 		case <-ctx.Done():
@@ -98,7 +98,7 @@ func (c *container) pull(ctx context.Context) bool {
 		c.pod.notifyStatusChanged()
 	}
 	fail("ErrImagePull", err.Error())
-	if wait(time.After(firstBackoff)) {
+	if wait(time.After(firstRestartBackoff)) {
 		fail("ImagePullBackOff", fmt.Sprintf("Back-off pulling image %q: %v", c.spec.Image, err))
 		wait(nil)
 	}
@@ -124,7 +124,7 @@ func (c *container) runOnce(ctx context.Context) (code int, err error) {
 	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	unhealthy := c.startProbes(probing)
-	var exit Exit
+	var exit ContainerExit
 	select {
 	case <-p.done:
 	case <-ctx.Done():
@@ -138,7 +138,7 @@ func (c *container) runOnce(ctx context.Context) (code int, err error) {
 		grace := c.pod.gracePeriod
 		c.pod.mu.Unlock()
 		c.terminate(p, grace)
-		exit = Exit{SignaledAt: began, ShutdownTime: time.Since(began)}
+		exit = ContainerExit{SignaledAt: began, ShutdownTime: time.Since(began)}
 	}
 	<-p.done
 	exit.Code = p.exitCode
@@ -158,7 +158,7 @@ func (c *container) terminate(p *process, grace time.Duration) {
 }
 
 // recordExit updates the container's state after its process has exited.
-func (c *container) recordExit(exit Exit) {
+func (c *container) recordExit(exit ContainerExit) {
 	now := time.Now()
 	if c == c.pod.containers[0] {
 		c.pod.runner.mu.Lock()
@@ -174,7 +174,7 @@ func (c *container) recordExit(exit Exit) {
 		ExitCode: int32(exit.Code), Reason: reason,
 		StartedAt: metav1.NewTime(c.stateSince), FinishedAt: metav1.NewTime(now),
 	}
-	c.process, c.stateSince, c.started, c.ready = nil, now, false, false
+	c.process, c.stateSince, c.startupProbePassed, c.ready = nil, now, false, false
 	c.pod.mu.Unlock()
 	c.pod.notifyStatusChanged()
 }
@@ -190,7 +190,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 		default:
 		}
 	}
-	ip := c.pod.snapshot().podIP.String()
+	ip := c.pod.downwardAPIView().podIP.String()
 	set := func(field *bool, value bool) {
 		c.pod.mu.Lock()
 		*field = value
@@ -198,7 +198,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 		c.pod.notifyStatusChanged()
 	}
 	afterStart := func() {
-		set(&c.started, true)
+		set(&c.startupProbePassed, true)
 		if probe := c.spec.ReadinessProbe; probe != nil {
 			go watchProbe(ctx, probe, ip, c.spec, func(healthy bool, _ error) { set(&c.ready, healthy) })
 		} else {
@@ -230,7 +230,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 
 // start rebuilds the container's root directory and starts the process in it.
 func (c *container) start() (*process, error) {
-	spec, err := c.prepare()
+	spec, err := c.prepareProcess()
 	if err != nil {
 		return nil, err
 	}
@@ -251,12 +251,12 @@ func (c *container) start() (*process, error) {
 
 // prepare computes the container's process specification and mounts its root
 // directory.
-func (c *container) prepare() (processSpec, error) {
+func (c *container) prepareProcess() (processSpec, error) {
 	image, err := c.pod.runner.image(c.spec.Image)
 	if err != nil {
 		return processSpec{}, err
 	}
-	f := c.pod.snapshot()
+	f := c.pod.downwardAPIView()
 	env, lookup, err := c.environment(f, image)
 	if err != nil {
 		return processSpec{}, err
@@ -284,7 +284,7 @@ func (c *container) prepare() (processSpec, error) {
 	for _, v := range f.pod.Spec.Volumes {
 		volumes[v.Name] = c.pod.volumeDir(v.Name)
 	}
-	hosts := c.pod.runner.Hosts + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
+	hosts := c.pod.runner.ExtraHostsEntries + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
 	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
 }
 
@@ -298,15 +298,15 @@ func (c *container) environment(
 	}
 	values := map[string]string{}
 	lookup = func(name string) (string, bool) { v, ok := values[name]; return v, ok }
-	env = slices.Concat([]string{defaultPath, "HOSTNAME=" + f.pod.Name, "HOME=/"}, c.pod.runner.Env, image.Env)
+	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + f.pod.Name, "HOME=/"}, c.pod.runner.Env, image.Env)
 	for _, e := range c.spec.Env {
 		value := expandVariables(e.Value, lookup)
 		if from := e.ValueFrom; from != nil {
 			switch {
 			case from.FieldRef != nil:
-				value, err = f.field(from.FieldRef.FieldPath)
+				value, err = f.resolveFieldRef(from.FieldRef.FieldPath)
 			case from.ResourceFieldRef != nil:
-				value, err = f.resource(c.spec, from.ResourceFieldRef)
+				value, err = f.resolveResourceFieldRef(c.spec, from.ResourceFieldRef)
 			default:
 				err = errors.New("only fieldRef and resourceFieldRef are known to the pod runner")
 			}

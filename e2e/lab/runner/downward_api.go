@@ -29,7 +29,7 @@ type downwardAPI struct {
 }
 
 // field resolves a downward API path such as metadata.labels['app'].
-func (f downwardAPI) field(path string) (string, error) {
+func (f downwardAPI) resolveFieldRef(path string) (string, error) {
 	if name, ok := parseSubscript(path, "metadata.labels"); ok {
 		return f.pod.Labels[name], nil
 	}
@@ -44,9 +44,9 @@ func (f downwardAPI) field(path string) (string, error) {
 	case "metadata.uid":
 		return string(f.pod.UID), nil
 	case "metadata.labels":
-		return formatMap(f.pod.Labels), nil
+		return formatDownwardAPIMap(f.pod.Labels), nil
 	case "metadata.annotations":
-		return formatMap(f.pod.Annotations), nil
+		return formatDownwardAPIMap(f.pod.Annotations), nil
 	case "spec.nodeName":
 		return f.pod.Spec.NodeName, nil
 	case "spec.serviceAccountName":
@@ -70,7 +70,7 @@ func parseSubscript(path, field string) (name string, ok bool) {
 
 // formatMap formats m like the downward API's labels and annotations files,
 // with one sorted key="escaped value" line per entry.
-func formatMap(m map[string]string) string {
+func formatDownwardAPIMap(m map[string]string) string {
 	lines := make([]string, 0, len(m))
 	for k, v := range m {
 		lines = append(lines, k+"="+strconv.Quote(v))
@@ -81,7 +81,7 @@ func formatMap(m map[string]string) string {
 
 // resource resolves a resourceFieldRef for container c. The result is the
 // quantity divided by the divisor, rounded up.
-func (f downwardAPI) resource(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
+func (f downwardAPI) resolveResourceFieldRef(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
 	kind, name, _ := strings.Cut(ref.Resource, ".")
 	var list corev1.ResourceList
 	switch kind {

@@ -53,11 +53,11 @@ func TestDownwardAPIFields(t *testing.T) {
 		"status.hostIP":                "10.244.0.1",
 		"metadata.annotations['note']": "two\nlines \"quoted\"",
 	} {
-		if got, err := f.field(path); err != nil || got != want {
+		if got, err := f.resolveFieldRef(path); err != nil || got != want {
 			t.Errorf("field(%q) = %q, %v, want %q", path, got, err, want)
 		}
 	}
-	if _, err := f.field("status.phase"); err == nil {
+	if _, err := f.resolveFieldRef("status.phase"); err == nil {
 		t.Error("an unknown field was resolved")
 	}
 }
@@ -79,14 +79,14 @@ func TestResourceFields(t *testing.T) {
 		{&corev1.Container{}, "limits.cpu", "1", "2"}, // defaults to the node's capacity
 		{c, "requests.cpu", "1", "0"},
 	} {
-		got, err := downwardAPI{}.resource(test.container, &corev1.ResourceFieldSelector{
+		got, err := downwardAPI{}.resolveResourceFieldRef(test.container, &corev1.ResourceFieldSelector{
 			Resource: test.resource, Divisor: resource.MustParse(test.divisor),
 		})
 		if err != nil || got != test.want {
 			t.Errorf("%s / %s = %q, %v, want %q", test.resource, test.divisor, got, err, test.want)
 		}
 	}
-	if _, err := (downwardAPI{}).resource(c, &corev1.ResourceFieldSelector{Resource: "limits.gpu"}); err == nil {
+	if _, err := (downwardAPI{}).resolveResourceFieldRef(c, &corev1.ResourceFieldSelector{Resource: "limits.gpu"}); err == nil {
 		t.Error("an unknown resource was resolved")
 	}
 }

@@ -96,11 +96,11 @@ func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
 
 // A portForwarder connects streams to ports on a pod's loopback interface, as a
 // kubelet does.
-type portForwarder struct{ r *Runner }
+type portForwarder struct{ runner *Runner }
 
 func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int32, stream io.ReadWriteCloser) error {
 	namespace, podName, _ := strings.Cut(name, "/")
-	p := f.r.findPod(namespace, podName)
+	p := f.runner.findPod(namespace, podName)
 	if p == nil {
 		return fmt.Errorf("pod %s does not run here", name)
 	}
@@ -130,17 +130,17 @@ func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int
 }
 
 // A containerExecutor runs additional commands in a running container.
-type containerExecutor struct{ r *Runner }
+type containerExecutor struct{ runner *Runner }
 
 func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, containerName string, argv []string,
 	in io.Reader, out, errOut io.WriteCloser, _ bool, _ <-chan serveremote.TerminalSize, _ time.Duration,
 ) error {
 	namespace, podName, _ := strings.Cut(name, "/")
-	sandbox, err := e.r.Sandbox(namespace, podName)
+	sandbox, err := e.runner.Sandbox(namespace, podName)
 	if err != nil {
 		return err
 	}
-	p := e.r.findPod(namespace, podName)
+	p := e.runner.findPod(namespace, podName)
 	if p == nil {
 		return fmt.Errorf("pod %s does not run here", name)
 	}
@@ -148,11 +148,11 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if c.spec.Name != containerName {
 			continue
 		}
-		image, err := e.r.image(c.spec.Image)
+		image, err := e.runner.image(c.spec.Image)
 		if err != nil {
 			return err
 		}
-		f := p.snapshot()
+		f := p.downwardAPIView()
 		env, _, err := c.environment(f, image)
 		if err != nil {
 			return err

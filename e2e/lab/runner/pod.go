@@ -31,7 +31,7 @@ type pod struct {
 	statusChanged   chan struct{} // capacity 1; signals a status update
 
 	mu          sync.Mutex
-	object      *corev1.Pod // as last seen in the API
+	apiObject   *corev1.Pod // as last seen in the API
 	sandbox     *Sandbox
 	setupErr    error // why the pod cannot start
 	stopping    bool
@@ -42,7 +42,7 @@ type pod struct {
 func newPod(r *Runner, object *corev1.Pod) *pod {
 	_, isMirror := object.Annotations[mirrorAnnotation]
 	p := &pod{
-		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror, object: object,
+		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror, apiObject: object,
 		dir:           filepath.Join(r.Dir, "pods", string(object.UID)),
 		statusChanged: make(chan struct{}, 1),
 		stopped:       make(chan struct{}),
@@ -57,7 +57,7 @@ func newPod(r *Runner, object *corev1.Pod) *pod {
 // if it is being deleted.
 func (p *pod) update(object *corev1.Pod) {
 	p.mu.Lock()
-	p.object = object
+	p.apiObject = object
 	p.mu.Unlock()
 	if object.DeletionTimestamp != nil {
 		grace := int64(corev1.DefaultTerminationGracePeriodSeconds)
@@ -78,10 +78,10 @@ func (p *pod) stop(grace time.Duration) {
 }
 
 // snapshot returns the current downward API view of the pod.
-func (p *pod) snapshot() downwardAPI {
+func (p *pod) downwardAPIView() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return downwardAPI{pod: p.object, podIP: p.sandbox.IP, hostIP: p.runner.Network.NodeIP()}
+	return downwardAPI{pod: p.apiObject, podIP: p.sandbox.IP, hostIP: p.runner.Network.NodeIP()}
 }
 
 func (p *pod) notifyStatusChanged() {
@@ -140,9 +140,9 @@ func (p *pod) runContainers(ctx context.Context) {
 	defer func() { detach() }()
 	for {
 		err := p.setUp(working, source)
-		if err == nil && p.runner.Attach != nil {
+		if err == nil && p.runner.AttachPod != nil {
 			var undo func()
-			if undo, err = p.runner.Attach(working, p.snapshot().pod, p.sandbox); err == nil && undo != nil {
+			if undo, err = p.runner.AttachPod(working, p.downwardAPIView().pod, p.sandbox); err == nil && undo != nil {
 				detach = undo
 			}
 		}
@@ -170,7 +170,7 @@ func (p *pod) runContainers(ctx context.Context) {
 // error.
 func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 	p.mu.Lock()
-	object, sandbox := p.object, p.sandbox
+	object, sandbox := p.apiObject, p.sandbox
 	p.mu.Unlock()
 	if len(object.Spec.InitContainers) > 0 || object.Spec.HostNetwork {
 		return errors.New("init containers and hostNetwork are not known to the pod runner")
@@ -216,7 +216,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 
 // fillVolumes writes every volume that is not up to date.
 func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation int) error {
-	source.podInfo = p.snapshot()
+	source.podInfo = p.downwardAPIView()
 	for _, v := range source.podInfo.pod.Spec.Volumes {
 		dir := p.volumeDir(v.Name)
 		if err := os.MkdirAll(dir, 0o755); err != nil {

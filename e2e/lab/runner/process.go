@@ -84,7 +84,7 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 
 // maxHostname is the longest host name that Linux accepts. A kubelet truncates
 // pod names to this length.
-const maxHostname = 63
+const maxHostnameLength = 63
 
 // withHostname calls start while the current thread is in a new UTS namespace
 // with the given host name. A process that start creates inherits that
@@ -98,7 +98,7 @@ func withHostname(hostname string, start func() error) error {
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 		return fmt.Errorf("making a namespace for the host name: %w", err)
 	}
-	err = unix.Sethostname([]byte(hostname[:min(len(hostname), maxHostname)]))
+	err = unix.Sethostname([]byte(hostname[:min(len(hostname), maxHostnameLength)]))
 	if err == nil {
 		err = start()
 	}

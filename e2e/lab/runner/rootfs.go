@@ -28,11 +28,11 @@ type Image struct {
 }
 
 // defaultPath is the PATH that images typically set.
-const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+const defaultPathEnv = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // boundDevices lists the devices that are bind-mounted from the machine into
 // each root directory.
-var boundDevices = []string{"null", "zero", "full", "random", "urandom"}
+var bindMountedDevices = []string{"null", "zero", "full", "random", "urandom"}
 
 // mountRoot builds the root directory of container c at dir. It contains the
 // image's files, /dev, /proc, the name resolution files, and the container's
@@ -46,7 +46,7 @@ func mountRoot(
 	for inside, source := range image.Files {
 		targets[inside] = source
 	}
-	for _, d := range boundDevices {
+	for _, d := range bindMountedDevices {
 		targets["/dev/"+d] = "/dev/" + d
 	}
 	for inside := range targets {

@@ -37,7 +37,7 @@ type Runner struct {
 	// container's image field.
 	Images map[string]Image
 	// Hosts holds additional lines for each pod's /etc/hosts.
-	Hosts string
+	ExtraHostsEntries string
 	// Nameserver is the DNS server for pods, which get the same search domains
 	// as from a kubelet. If it is the zero value, pods have no DNS.
 	Nameserver netip.Addr
@@ -48,19 +48,19 @@ type Runner struct {
 	// called after a pod has its network and before its containers start, and
 	// is retried until it succeeds. The returned detach function is called
 	// after the containers have exited.
-	Attach func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
-	Logf   func(format string, args ...any)
+	AttachPod func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
+	Logf      func(format string, args ...any)
 
 	mu   sync.Mutex
 	pods map[types.UID]*pod
 	// lastExits holds the last exit of each pod's first container, keyed by
 	// namespace/name.
-	lastExits map[string]Exit
+	lastExits map[string]ContainerExit
 	wg        sync.WaitGroup
 }
 
 // An Exit describes how a container's process exited.
-type Exit struct {
+type ContainerExit struct {
 	Code int // 128+n for signal n
 	// SignaledAt is when the process was sent SIGTERM because its pod was
 	// deleted. It is zero if the process exited for another reason.
@@ -72,7 +72,7 @@ type Exit struct {
 // remaining processes.
 func (r *Runner) Run(ctx context.Context) error {
 	r.mu.Lock()
-	r.pods, r.lastExits = map[types.UID]*pod{}, map[string]Exit{}
+	r.pods, r.lastExits = map[types.UID]*pod{}, map[string]ContainerExit{}
 	r.mu.Unlock()
 	defer r.wg.Wait()
 
@@ -99,7 +99,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // LastExit returns the last exit of a pod's first container, even if the pod
 // has been deleted. It returns false if that container has never exited.
-func (r *Runner) LastExit(namespace, name string) (Exit, bool) {
+func (r *Runner) LastExit(namespace, name string) (ContainerExit, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e, ok := r.lastExits[namespace+"/"+name]

@@ -65,7 +65,7 @@ func (p *pod) deleteFromAPI(ctx context.Context) {
 
 // status returns the pod's current status. Conditions that have not changed
 // keep their transition times from before.
-func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
+func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	node := p.runner.Network.NodeIP().String()
@@ -86,7 +86,7 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 
 	ready, running, done, failed := true, 0, 0, 0
 	for _, c := range p.containers {
-		status := c.status(p.object)
+		status := c.status(p.apiObject)
 		s.ContainerStatuses = append(s.ContainerStatuses, status)
 		ready = ready && status.Ready
 		switch {
@@ -121,19 +121,19 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 		{corev1.ContainersReady, ready},
 		{corev1.PodReady, ready},
 	} {
-		s.Conditions = append(s.Conditions, newPodCondition(c.kind, c.met, message, before.Conditions))
+		s.Conditions = append(s.Conditions, newPodCondition(c.kind, c.met, message, previous.Conditions))
 	}
 	return s
 }
 
 func newPodCondition(
-	kind corev1.PodConditionType, met bool, message string, before []corev1.PodCondition,
+	kind corev1.PodConditionType, met bool, message string, previous []corev1.PodCondition,
 ) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if !met {
 		c.Status, c.Message = corev1.ConditionFalse, message
 	}
-	for _, b := range before {
+	for _, b := range previous {
 		if b.Type == kind && b.Status == c.Status {
 			c.LastTransitionTime = b.LastTransitionTime
 		}
@@ -145,10 +145,10 @@ func newPodCondition(
 func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 	s := corev1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image, ImageID: c.spec.Image,
-		RestartCount: c.restarts, Ready: c.ready, Started: &c.started,
+		RestartCount: c.restarts, Ready: c.ready, Started: &c.startupProbePassed,
 		ContainerID: "process://" + string(object.UID) + "/" + c.spec.Name,
 	}
-	started := c.started
+	started := c.startupProbePassed
 	s.Started = &started
 	switch {
 	case c.pod.isMirror:

@@ -43,7 +43,7 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	case v.Projected != nil:
 		all := volumeFiles{}
 		for _, source := range v.Projected.Sources {
-			part, err := s.projection(ctx, source)
+			part, err := s.readProjection(ctx, source)
 			if err != nil {
 				return nil, err
 			}
@@ -56,7 +56,7 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	return nil, errors.New("this kind of volume is not known to the pod runner")
 }
 
-func (s *volumeSource) projection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
+func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
 	switch {
 	case p.ServiceAccountToken != nil:
 		token, err := s.token(ctx, p.ServiceAccountToken)
@@ -128,7 +128,7 @@ func (s *volumeSource) downwardFiles(items []corev1.DownwardAPIVolumeFile) (volu
 		if item.FieldRef == nil {
 			return nil, fmt.Errorf("downward API file %q: resourceFieldRef is not known to the pod runner", item.Path)
 		}
-		value, err := s.podInfo.field(item.FieldRef.FieldPath)
+		value, err := s.podInfo.resolveFieldRef(item.FieldRef.FieldPath)
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenP
 
 // dataLink is the name of the symlink through which all files of a volume are
 // linked, so that a single rename updates all of them.
-const dataLink = "..data"
+const volumeDataSymlink = "..data"
 
 // writeVolumeAtomically replaces the contents of the volume at dir with files.
 // It uses the kubelet's layout (name -> ..data/name, ..data -> ..N), because
@@ -187,17 +187,17 @@ func writeVolumeAtomically(dir string, files volumeFiles, generation int) error 
 	if err := os.MkdirAll(filepath.Join(dir, version), 0o755); err != nil {
 		return err
 	}
-	old, _ := os.Readlink(filepath.Join(dir, dataLink)) // empty on the first write
-	next := filepath.Join(dir, dataLink+"_tmp")
+	old, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)) // empty on the first write
+	next := filepath.Join(dir, volumeDataSymlink+"_tmp")
 	if err := os.Symlink(version, next); err != nil {
 		return err
 	}
-	if err := os.Rename(next, filepath.Join(dir, dataLink)); err != nil {
+	if err := os.Rename(next, filepath.Join(dir, volumeDataSymlink)); err != nil {
 		return err
 	}
 	for path := range files {
 		link := filepath.Join(dir, path)
-		target, err := filepath.Rel(filepath.Dir(link), filepath.Join(dir, dataLink, path))
+		target, err := filepath.Rel(filepath.Dir(link), filepath.Join(dir, volumeDataSymlink, path))
 		if err != nil {
 			return err
 		}
@@ -219,7 +219,7 @@ func writeVolumeAtomically(dir string, files volumeFiles, generation int) error 
 // here removes files.
 func isVolumeCurrent(dir string, files volumeFiles) bool {
 	for path, data := range files {
-		held, err := os.ReadFile(filepath.Join(dir, dataLink, path))
+		held, err := os.ReadFile(filepath.Join(dir, volumeDataSymlink, path))
 		if err != nil || !bytes.Equal(held, data) {
 			return false
 		}

@@ -30,7 +30,7 @@ func TestWriteVolumeAtomically(t *testing.T) {
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
 		t.Errorf("first files: %q", got)
 	}
-	link, err := os.Readlink(filepath.Join(dir, dataLink))
+	link, err := os.Readlink(filepath.Join(dir, volumeDataSymlink))
 	if err != nil || link != "..1" {
 		t.Errorf("..data -> %q, %v", link, err)
 	}
@@ -41,7 +41,7 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		2); err != nil {
 		t.Fatal(err)
 	}
-	if link, _ := os.Readlink(filepath.Join(dir, dataLink)); link != "..1" {
+	if link, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)); link != "..1" {
 		t.Errorf("an update without change made version %s", link)
 	}
 	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")},

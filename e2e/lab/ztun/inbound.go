@@ -15,7 +15,7 @@ const InboundPort = 15006
 // their connections to the application if the policies allow clients without an
 // identity.
 type Inbound struct {
-	Directory *Directory
+	MeshConfig *MeshConfigStore
 	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logf logs failed connections.
@@ -37,7 +37,7 @@ func (i *Inbound) serve(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return errors.Join(err, resetConn(conn))
 	}
-	release, err := i.Directory.Admit(Connection{From: remoteIP(conn), To: to}, func() { _ = resetConn(conn) })
+	release, err := i.MeshConfig.AdmitConn(ConnAttributes{SourceIP: remoteIP(conn), Destination: to}, func() { _ = resetConn(conn) })
 	if err != nil {
 		return errors.Join(err, resetConn(conn))
 	}

@@ -40,7 +40,7 @@ COMMIT
 // Capture redirects the inbound and outbound TCP connections of the current
 // network namespace, except for connections from node. It may be called more
 // than once. It requires iptables.
-func Capture(node netip.Addr) error {
+func CaptureTraffic(node netip.Addr) error {
 	return restoreIptables(fmt.Sprintf(captureAllRules, BypassMark, OutboundPort, InboundPort, node, HBONEPort))
 }
 
@@ -54,7 +54,7 @@ COMMIT
 
 // CapturePrefix is like [Capture] but redirects only outbound connections to
 // addresses in block.
-func CapturePrefix(block netip.Prefix) error {
+func CaptureOutboundPrefix(block netip.Prefix) error {
 	return restoreIptables(fmt.Sprintf(capturePrefixRules, BypassMark, OutboundPort, block))
 }
 
@@ -84,8 +84,8 @@ func BypassDialer() *net.Dialer {
 // accepts the redirected connections of a pod and forwards each, with the pod's
 // identity, to the next hop that the [Directory] chooses.
 type Outbound struct {
-	Identity  *Identity
-	Directory *Directory
+	Identity   *Identity
+	MeshConfig *MeshConfigStore
 	// Dial connects from the pod's network namespace and must bypass the
 	// redirection; see [BypassDialer].
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -123,7 +123,7 @@ func (o *Outbound) serve(ctx context.Context, conn net.Conn) error {
 // Connect opens a connection to the address to, as a program in the pod would.
 // The route follows the current state of the directory.
 func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	hop, err := o.Directory.Route(to)
+	hop, err := o.MeshConfig.NextHop(to)
 	if err != nil {
 		return nil, err
 	}
@@ -141,13 +141,13 @@ func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
 	if hop.Authority == "" {
 		return o.Dial(ctx, hop.Address)
 	}
-	by := Hop{Address: hop.Address, Peer: hop.Peer}
+	by := Hop{Address: hop.Address, PeerIdentity: hop.PeerIdentity}
 	o.mu.Lock()
 	pool := o.pools[by]
 	if pool == nil {
 		pool = &Pool{
-			Identity: o.Identity, Peer: hop.Peer, Dial: o.Dial,
-			Address: func(context.Context) (string, error) { return hop.Address, nil },
+			Identity: o.Identity, PeerIdentity: hop.PeerIdentity, Dial: o.Dial,
+			ResolveNextHop: func(context.Context) (string, error) { return hop.Address, nil },
 		}
 		if o.pools == nil {
 			o.pools = map[Hop]*Pool{}

@@ -23,7 +23,7 @@ var podIP, nodeIP = netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.0
 
 // newTestDirectory returns a directory with services and workloads of each
 // kind, with and without a waypoint.
-func newTestDirectory() *Directory {
+func newTestMeshConfig() *MeshConfigStore {
 	ip := func(text string) []*workloadapi.NetworkAddress {
 		return []*workloadapi.NetworkAddress{{Address: netip.MustParseAddr(text).AsSlice()}}
 	}
@@ -33,7 +33,7 @@ func newTestDirectory() *Directory {
 	ports := func(service, target uint32) *workloadapi.PortList {
 		return &workloadapi.PortList{Ports: []*workloadapi.Port{{ServicePort: service, TargetPort: target}}}
 	}
-	return &Directory{
+	return &MeshConfigStore{
 		Resolve: func(string) (netip.Addr, error) { return netip.MustParseAddr("192.0.2.7"), nil },
 		services: map[string]*workloadapi.Service{
 			"a": {Namespace: "default", Hostname: "with", Addresses: ip("10.96.0.1"), Waypoint: waypoint},
@@ -83,7 +83,7 @@ func TestRoute(t *testing.T) {
 		"10.97.0.1:443": {"192.0.2.7:8443", "", "spiffe://cluster.local/ns/default/sa/default"},
 		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a passthrough service
 	} {
-		got, err := newTestDirectory().Route(netip.MustParseAddrPort(to))
+		got, err := newTestMeshConfig().NextHop(netip.MustParseAddrPort(to))
 		if got != want || (err == nil) != (want != Hop{}) {
 			t.Errorf("%s: %+v, %v, want %+v", to, got, err, want)
 		}
@@ -95,7 +95,7 @@ func TestLookup(t *testing.T) {
 		"With": {netip.MustParseAddr("10.96.0.1")}, "headless": {podIP}, "other": nil,
 		"any.name.example.com": {netip.MustParseAddr("10.97.0.0")},
 	} {
-		if got, ok := newTestDirectory().Lookup(host); !slices.Equal(got, want) || ok != (want != nil) {
+		if got, ok := newTestMeshConfig().LookupHost(host); !slices.Equal(got, want) || ok != (want != nil) {
 			t.Errorf("%s: %v, %v, want %v", host, got, ok, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	defer func() { _ = pod.Close() }()
 	if err := pod.Do(func() error {
-		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), Capture(nodeIP), Capture(nodeIP))
+		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), CaptureTraffic(nodeIP), CaptureTraffic(nodeIP))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 			return application.Addr().String(), true
 		}}
 	outbound := &Outbound{
-		Identity: m.issue(clientID), Directory: newTestDirectory(), Logf: t.Logf,
+		Identity: m.issue(clientID), MeshConfig: newTestMeshConfig(), Logf: t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return pod.DialWith(ctx, BypassDialer(), address)
 		},
@@ -181,7 +181,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 		t.Errorf("status %s", resp.Status)
 	}
 	if authority, peers := <-authorities,
-		waypoint.Peers(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
+		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
 		t.Errorf("the waypoint was asked for %s by %q", authority, peers)
 	}
 }

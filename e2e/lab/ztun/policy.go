@@ -12,52 +12,52 @@ import (
 
 // PolicyType is the xDS type URL of the L4 policies that istiod derives from
 // AuthorizationPolicy and PeerAuthentication resources for ztunnel.
-const PolicyType = "type.googleapis.com/istio.security.Authorization"
+const PolicyTypeURL = "type.googleapis.com/istio.security.Authorization"
 
 // A Connection holds the attributes of a connection that L4 policies are
 // evaluated against.
-type Connection struct {
+type ConnAttributes struct {
 	// Principal is the client's identity in the form
 	// TRUSTDOMAIN/ns/NAMESPACE/sa/ACCOUNT. It is empty without mTLS.
-	Principal string
-	From      netip.Addr // the source address
-	To        netip.AddrPort
+	Principal   string
+	SourceIP    netip.Addr // the source address
+	Destination netip.AddrPort
 }
 
 // An admittedConn is an open connection that the policies allowed. It is
 // rechecked after every configuration change.
 type admittedConn struct {
-	Connection
+	ConnAttributes
 	terminate func()
 }
 
 // Admit evaluates the policies for c, as ztunnel does, and returns an error if
 // they deny it. If c is allowed and a later change denies it, terminate is
 // called, unless release has been called first.
-func (d *Directory) Admit(c Connection, terminate func()) (release func(), err error) {
+func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err := d.authorize(c); err != nil {
 		return nil, err
 	}
 	a := &admittedConn{c, terminate}
-	if d.admitted == nil {
-		d.admitted = map[*admittedConn]bool{}
+	if d.admittedConns == nil {
+		d.admittedConns = map[*admittedConn]bool{}
 	}
-	d.admitted[a] = true
+	d.admittedConns[a] = true
 	return func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		delete(d.admitted, a)
+		delete(d.admittedConns, a)
 	}, nil
 }
 
 // recheckAdmitted terminates the admitted connections that the policies no
 // longer allow. The caller must hold d.mu.
-func (d *Directory) recheckAdmitted() {
-	for a := range d.admitted {
-		if d.authorize(a.Connection) != nil {
-			delete(d.admitted, a)
+func (d *MeshConfigStore) recheckAdmittedConns() {
+	for a := range d.admittedConns {
+		if d.authorize(a.ConnAttributes) != nil {
+			delete(d.admittedConns, a)
 			go a.terminate() // terminate may acquire a lock
 		}
 	}
@@ -67,10 +67,10 @@ func (d *Directory) recheckAdmitted() {
 // matches, or when there are ALLOW policies and none matches. The applicable
 // policies are the mesh-wide ones, those of the destination workload's
 // namespace, and those that select the workload.
-func (d *Directory) authorize(c Connection) error {
-	to := d.workloadByIP(c.To.Addr())
+func (d *MeshConfigStore) authorize(c ConnAttributes) error {
+	to := d.workloadByIP(c.Destination.Addr())
 	if to == nil {
-		return fmt.Errorf("no workload has the address %v", c.To.Addr())
+		return fmt.Errorf("no workload has the address %v", c.Destination.Addr())
 	}
 	allowed, wanted := false, false
 	for name, p := range d.policies {
@@ -95,7 +95,7 @@ func (d *Directory) authorize(c Connection) error {
 
 // Matches reports whether any rule of p matches c. A rule matches if each of
 // its clauses has a matching alternative.
-func (c Connection) Matches(p *security.Authorization) bool {
+func (c ConnAttributes) Matches(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
 			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.satisfies)
@@ -105,7 +105,7 @@ func (c Connection) Matches(p *security.Authorization) bool {
 
 // satisfies reports whether c matches every condition that is set in m. A match
 // without any condition that ztunnel supports matches no connection.
-func (c Connection) satisfies(m *security.Match) bool {
+func (c ConnAttributes) satisfies(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
@@ -116,13 +116,13 @@ func (c Connection) satisfies(m *security.Match) bool {
 		return c.Principal != "" && s.Namespace == namespace && s.ServiceAccount == account
 	}
 	lists := []matchResult{
-		matchLists(m.Principals, m.NotPrincipals, client),
-		matchLists(m.Namespaces, m.NotNamespaces, within),
-		matchLists(m.ServiceAccounts, m.NotServiceAccounts, is),
-		matchLists(m.SourceIps, m.NotSourceIps, cidrMatcher(c.From)),
-		matchLists(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.To.Addr())),
-		matchLists(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool {
-			return port == uint32(c.To.Port())
+		matchValuesAndNotValues(m.Principals, m.NotPrincipals, client),
+		matchValuesAndNotValues(m.Namespaces, m.NotNamespaces, within),
+		matchValuesAndNotValues(m.ServiceAccounts, m.NotServiceAccounts, is),
+		matchValuesAndNotValues(m.SourceIps, m.NotSourceIps, cidrMatcher(c.SourceIP)),
+		matchValuesAndNotValues(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.Destination.Addr())),
+		matchValuesAndNotValues(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool {
+			return port == uint32(c.Destination.Port())
 		}),
 	}
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
@@ -138,7 +138,7 @@ const (
 	matchFailure
 )
 
-func matchLists[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
+func matchValuesAndNotValues[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
 		return matchUnset

@@ -89,20 +89,20 @@ func TestAuthorize(t *testing.T) {
 			}, false, false, false,
 		},
 	} {
-		d := Directory{policies: c.policies, workloads: map[string]*workloadapi.Workload{
+		d := MeshConfigStore{policies: c.policies, workloads: map[string]*workloadapi.Workload{
 			"pod": {
 				Namespace: "default", Addresses: [][]byte{podIP.AsSlice()},
 				AuthorizationPolicies: []string{"default/its"},
 			},
 		}}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
-			err := d.authorize(Connection{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
+			err := d.authorize(ConnAttributes{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {
 				t.Errorf("%s: %q: %v, want allowed: %v", name, client, err, want)
 			}
 		}
 	}
-	if (&Directory{}).authorize(Connection{To: netip.AddrPortFrom(podIP, 80)}) == nil {
+	if (&MeshConfigStore{}).authorize(ConnAttributes{Destination: netip.AddrPortFrom(podIP, 80)}) == nil {
 		t.Error("a workload that istiod has not told of takes connections")
 	}
 }
@@ -117,13 +117,13 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Directory.mu.Lock()
-	s.Directory.policies = map[string]*security.Authorization{
+	s.MeshConfig.mu.Lock()
+	s.MeshConfig.policies = map[string]*security.Authorization{
 		"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL,
 			&security.Match{Principals: exactMatch("cluster.local/ns/default/sa/client")}),
 	}
-	s.Directory.recheckAdmitted()
-	s.Directory.mu.Unlock()
+	s.MeshConfig.recheckAdmittedConns()
+	s.MeshConfig.mu.Unlock()
 	cut := make(chan error, 1)
 	go func() {
 		_, err := conn.Read(make([]byte, 1))

@@ -28,11 +28,11 @@ type Pool struct {
 	Identity *Identity
 	// Peer is the identity that the next hop must have. If it is empty, any
 	// identity in the mesh is accepted.
-	Peer string
+	PeerIdentity string
 	// Address returns the IP:15008 address of the next hop. It is called for
 	// every tunnel, because ztunnel learns immediately when an endpoint is
 	// removed. Connections are pooled by address.
-	Address func(context.Context) (string, error)
+	ResolveNextHop func(context.Context) (string, error)
 	// Dial opens a TCP connection from the pod's network namespace.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// OpenDelay is how long a new tunnel waits before its CONNECT is sent, as
@@ -42,14 +42,14 @@ type Pool struct {
 
 	dialMu sync.Mutex // held while dialing
 
-	mu     sync.Mutex
-	active map[string]*pooledConn // connections for new tunnels, by address
-	conns  []*pooledConn
+	mu            sync.Mutex
+	connByAddress map[string]*pooledConn // connections for new tunnels, by address
+	conns         []*pooledConn
 }
 
 type pooledConn struct {
 	*hbonepeer.Conn
-	leaf *x509.Certificate
+	peerCert *x509.Certificate
 }
 
 // Connect opens a tunnel to authority, an IP:port. If ctx is done before the
@@ -67,17 +67,17 @@ func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) 
 }
 
 func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
-	address, err := p.Address(ctx)
+	address, err := p.ResolveNextHop(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if s := p.openOnExisting(address, authority); s != nil {
+	if s := p.openOnExistingConn(address, authority); s != nil {
 		return s, nil
 	}
 	p.dialMu.Lock()
 	defer p.dialMu.Unlock()
 	// Another caller dialed in the meantime.
-	if s := p.openOnExisting(address, authority); s != nil {
+	if s := p.openOnExistingConn(address, authority); s != nil {
 		return s, nil
 	}
 	c, err := p.connect(ctx, address)
@@ -86,10 +86,10 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.active == nil {
-		p.active = map[string]*pooledConn{}
+	if p.connByAddress == nil {
+		p.connByAddress = map[string]*pooledConn{}
 	}
-	p.active[address] = c
+	p.connByAddress[address] = c
 	p.conns = append(p.conns, c)
 	return c.Open(authority)
 }
@@ -97,16 +97,16 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 // openOnExisting opens a stream on the current connection to address. It
 // returns nil if there is no such connection or the connection accepts no more
 // streams.
-func (p *Pool) openOnExisting(address, authority string) *hbonepeer.Stream {
+func (p *Pool) openOnExistingConn(address, authority string) *hbonepeer.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.active[address]
+	c := p.connByAddress[address]
 	if c == nil {
 		return nil
 	}
 	s, err := c.Open(authority)
 	if err != nil { // like ztunnel, never reuse a full connection
-		delete(p.active, address)
+		delete(p.connByAddress, address)
 		return nil
 	}
 	return s
@@ -117,7 +117,7 @@ func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error)
 	if err != nil {
 		return nil, err
 	}
-	secured := tls.Client(raw, p.Identity.tlsConfig(p.Peer))
+	secured := tls.Client(raw, p.Identity.tlsConfig(p.PeerIdentity))
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("HBONE handshake with %s: %w", address, err), raw.Close())
 	}
@@ -132,13 +132,13 @@ func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error)
 
 // Certificate returns the certificate that the next hop presented on the most
 // recent connection, or nil if there is no connection.
-func (p *Pool) Certificate() *x509.Certificate {
+func (p *Pool) PeerCertificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.conns) == 0 {
 		return nil
 	}
-	return p.conns[len(p.conns)-1].leaf
+	return p.conns[len(p.conns)-1].peerCert
 }
 
 // ConnCounts returns the number of connections that have received a GOAWAY and
@@ -156,10 +156,10 @@ func (p *Pool) ConnCounts() (goneAway, all int) {
 
 // Reset stops using the current connections for new tunnels, so that the next
 // tunnel performs a new handshake.
-func (p *Pool) Reset() {
+func (p *Pool) RetireConns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.active = nil
+	p.connByAddress = nil
 }
 
 // Close closes all connections and their tunnels.
@@ -169,7 +169,7 @@ func (p *Pool) Close() {
 	for _, c := range p.conns {
 		c.Close()
 	}
-	p.active, p.conns = nil, nil
+	p.connByAddress, p.conns = nil, nil
 }
 
 // HTTP returns a client that sends every request through a tunnel to authority,

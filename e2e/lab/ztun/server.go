@@ -35,12 +35,12 @@ type Server struct {
 	// are rejected.
 	ResolveService func(ctx context.Context, authority string) (address string, ok bool)
 	// Directory holds the policies. If it is nil, all clients are allowed.
-	Directory *Directory
+	MeshConfig *MeshConfigStore
 	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
-	mu    sync.Mutex
-	peers []string
+	mu             sync.Mutex
+	peerIdentities []string
 }
 
 // Serve accepts connections until listener is closed, and then closes them.
@@ -48,10 +48,10 @@ func (s *Server) Serve(listener net.Listener) error { return acceptLoop(listener
 
 // Peers returns the client identity of each tunnel that has been opened,
 // including duplicates.
-func (s *Server) Peers() []string {
+func (s *Server) PeerIdentities() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]string(nil), s.peers...)
+	return append([]string(nil), s.peerIdentities...)
 }
 
 func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
@@ -98,7 +98,7 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 		return
 	}
 	s.mu.Lock()
-	s.peers = append(s.peers, client)
+	s.peerIdentities = append(s.peerIdentities, client)
 	s.mu.Unlock()
 	_ = st.Respond(http.StatusOK)
 	relay(application, st)
@@ -107,14 +107,14 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 // admit evaluates the policies for a tunnel. An allowed tunnel is reset if a
 // later policy change denies it.
 func (s *Server) admit(st tunnelConn, client string, from netip.Addr, address string) (release func(), err error) {
-	if s.Directory == nil {
+	if s.MeshConfig == nil {
 		return func() {}, nil
 	}
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
 	}
-	return s.Directory.Admit(Connection{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
+	return s.MeshConfig.AdmitConn(ConnAttributes{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
 		st.Reset(http2.ErrCodeCancel)
 	})
 }

@@ -47,7 +47,7 @@ func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverID), Dial: dialTCP, Directory: &Directory{
+	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
 		workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
 	}}
 	done := make(chan error)
@@ -66,8 +66,8 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 }
 
 func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
-	p := &Pool{Identity: id, Peer: peer, Dial: dialTCP,
-		Address: func(context.Context) (string, error) { return hbone, nil }}
+	p := &Pool{Identity: id, PeerIdentity: peer, Dial: dialTCP,
+		ResolveNextHop: func(context.Context) (string, error) { return hbone, nil }}
 	t.Cleanup(p.Close)
 	return p
 }
@@ -94,7 +94,7 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 		}
 	}
 	// One reused tunnel and three short ones.
-	if peers := s.Peers(); len(peers) != 4 || peers[0] != clientID {
+	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientID {
 		t.Errorf("the server saw %q", peers)
 	}
 	if _, all := p.ConnCounts(); all != 1 {

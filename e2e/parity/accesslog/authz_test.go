@@ -26,32 +26,32 @@ import (
 // addExtAuthzFilters adds to hcm the RBAC and ext_authz filters that istiod
 // generates for a CUSTOM policy on paths below /authz. It returns the route for
 // those paths. Requests on that route are GET, or POST with a body.
-func addExtAuthzFilters(hcm object, pod any) object {
-	anyPrincipal := object{"any": true}
-	rules := object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
-		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}},
+func addExtAuthzFilters(hcm jsonObject, pod any) jsonObject {
+	anyPrincipal := jsonObject{"any": true}
+	rules := jsonObject{"action": "DENY", "policies": jsonObject{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": jsonObject{
+		"permissions": []any{jsonObject{"url_path": jsonObject{"path": jsonObject{"prefix": "/authz/"}}}},
 		"principals":  []any{anyPrincipal}}}}
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, 0,
-		any(object{"name": "envoy.filters.http.rbac",
-			"typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+		any(jsonObject{"name": "envoy.filters.http.rbac",
+			"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
 				"shadow_rules": rules, "shadow_rules_stat_prefix": "istio_ext_authz_"}}),
-		any(object{"name": "envoy.filters.http.ext_authz",
-			"typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
+		any(jsonObject{"name": "envoy.filters.http.ext_authz",
+			"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
 				"transport_api_version": "V3",
-				"grpc_service":          object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"},
-				"with_request_body":     object{"max_request_bytes": 10}, "validate_mutations": true,
-				"filter_enabled_metadata": object{"filter": "envoy.filters.http.rbac",
-					"path":  []any{object{"key": "istio_ext_authz_shadow_effective_policy_id"}},
-					"value": object{"string_match": object{"prefix": "istio-ext-authz"}}}}}))
-	return object{"name": "/authz", "match": object{"prefix": "/authz/"}, "route": object{"cluster": pod}}
+				"grpc_service":          jsonObject{"envoy_grpc": jsonObject{"cluster_name": "authz"}, "timeout": "10s"},
+				"with_request_body":     jsonObject{"max_request_bytes": 10}, "validate_mutations": true,
+				"filter_enabled_metadata": jsonObject{"filter": "envoy.filters.http.rbac",
+					"path":  []any{jsonObject{"key": "istio_ext_authz_shadow_effective_policy_id"}},
+					"value": jsonObject{"string_match": jsonObject{"prefix": "istio-ext-authz"}}}}}))
+	return jsonObject{"name": "/authz", "match": jsonObject{"prefix": "/authz/"}, "route": jsonObject{"cluster": pod}}
 }
 
 // tcpExtAuthzFilter is the configuration of the network ext_authz filter.
-var tcpExtAuthzFilter = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
+var tcpExtAuthzFilter = jsonObject{"name": "envoy.filters.network.ext_authz", "typed_config": jsonObject{
 	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp",
 	"transport_api_version": "V3",
-	"grpc_service":          object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
+	"grpc_service":          jsonObject{"envoy_grpc": jsonObject{"cluster_name": "authz"}, "timeout": "10s"}}}
 
 // An authzServer is an ext_authz service whose response is selected by the
 // request's path.
@@ -83,7 +83,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 				Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}},
 		}, nil
 	case "/authz/hangs":
-		close(syncPoint(s.side, query))
+		close(podClientSignal(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

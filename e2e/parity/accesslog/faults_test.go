@@ -37,7 +37,7 @@ var printDifferences = flag.Bool("differences", false,
 
 // faultOperators lists the format operators that describe how a request failed.
 // Log lines are matched to requests by the client's port.
-var faultOperators = []string{
+var failureLogOperators = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
 	"UPSTREAM_TRANSPORT_FAILURE_REASON",
 	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL",
@@ -47,7 +47,7 @@ var faultOperators = []string{
 	"REQUESTED_SERVER_NAME", "ACCESS_LOG_TYPE",
 }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // configureFaults adds to a side's configuration the routes and clusters that
 // each cause one kind of failure.
@@ -61,7 +61,7 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 			connectionManager(l)["access_log"] = operatorLoggers(s)
 		}
 	}
-	addCluster := func(name, address string, extra object) {
+	addCluster := func(name, address string, extra jsonObject) {
 		endpoints := []any{}
 		// Otherwise the cluster has no endpoints.
 		if host, port, err := net.SplitHostPort(address); err == nil {
@@ -70,31 +70,31 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 				panic(err) // the port is numeric
 			}
 			endpoints = []any{
-				object{
+				jsonObject{
 					"lb_endpoints": []any{
-						object{
-							"endpoint": object{
-								"address": object{"socket_address": object{"address": host, "port_value": n}},
+						jsonObject{
+							"endpoint": jsonObject{
+								"address": jsonObject{"socket_address": jsonObject{"address": host, "port_value": n}},
 							},
 						},
 					},
 				},
 			}
 		}
-		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+		c := jsonObject{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
 			"connect_timeout": "10s",
-			"load_assignment": object{"cluster_name": name, "endpoints": endpoints}}
+			"load_assignment": jsonObject{"cluster_name": name, "endpoints": endpoints}}
 		maps.Copy(c, extra)
 		r.Clusters = append(r.Clusters, c)
 	}
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-	http2 := object{"typed_extension_protocol_options": object{options: object{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}}}}}
+	http2 := jsonObject{"typed_extension_protocol_options": jsonObject{options: jsonObject{
+		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}}
 	addCluster("empty", "", nil)
-	addCluster("closed", s.Network+".2:1", nil)
-	addCluster("overflow", s.Network+".2:1", object{
-		"circuit_breakers": object{
-			"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}},
+	addCluster("closed", s.NetworkPrefix+".2:1", nil)
+	addCluster("overflow", s.NetworkPrefix+".2:1", jsonObject{
+		"circuit_breakers": jsonObject{
+			"thresholds": []any{jsonObject{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}},
 		},
 	})
 	address := startHTTP2Server(s)
@@ -102,67 +102,67 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	addCluster("limits", startRateLimitServer(s), http2)
 	addCluster("authz", startAuthzServer(s), http2)
 	addCluster("logs", startLogService(s), http2)
-	addCluster("short", address, object{"typed_extension_protocol_options": object{options: object{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}},
-		"common_http_protocol_options": object{"max_stream_duration": "1s"}}}})
+	addCluster("short", address, jsonObject{"typed_extension_protocol_options": jsonObject{options: jsonObject{
+		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+		"common_http_protocol_options": jsonObject{"max_stream_duration": "1s"}}}})
 	addCluster("dropped", address, http2)
 	setDropOverload(r, 1_000_000)
 	addCluster("nearly-dropped", address, http2)
 	setDropOverload(r, 999_999)
-	addCluster("unresolved", "no-such-host.invalid:80", object{
+	addCluster("unresolved", "no-such-host.invalid:80", jsonObject{
 		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
 	})
-	addCluster("tls", startTLSServer(s), object{"transport_socket": upstreamTLSSocket(r)})
-	addCluster("collector", s.Network+".2:1", nil) // requests need spans, but no collector
+	addCluster("tls", startTLSServer(s), jsonObject{"transport_socket": upstreamTLSSocket(r)})
+	addCluster("collector", s.NetworkPrefix+".2:1", nil) // requests need spans, but no collector
 }
 
 // setDropOverload makes the most recently added cluster drop the given number
 // of requests per million.
 func setDropOverload(r *testmesh.Resources, millionths int) {
-	r.Clusters[len(r.Clusters)-1]["load_assignment"].(object)["policy"] = object{"drop_overloads": []any{
-		object{"category": "all", "drop_percentage": object{"numerator": millionths, "denominator": "MILLION"}}}}
+	r.Clusters[len(r.Clusters)-1]["load_assignment"].(jsonObject)["policy"] = jsonObject{"drop_overloads": []any{
+		jsonObject{"category": "all", "drop_percentage": jsonObject{"numerator": millionths, "denominator": "MILLION"}}}}
 }
 
 // connectionManager returns the HTTP connection manager of the listener's first
 // filter chain.
-func connectionManager(listener object) object {
-	chain := listener["filter_chains"].([]any)[0].(object)
-	return chain["filters"].([]any)[0].(object)["typed_config"].(object)
+func connectionManager(listener jsonObject) jsonObject {
+	chain := listener["filter_chains"].([]any)[0].(jsonObject)
+	return chain["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 }
 
 // addFaultRoutes inserts the test's routes before the listener's existing route
 // to the pod. It also adds the filters and loggers that the test needs.
-func addFaultRoutes(listener object, s *sidebyside.Side) {
+func addFaultRoutes(listener jsonObject, s *sidebyside.Side) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
-	hcm["tracing"] = object{"random_sampling": object{"value": 100},
-		"provider": object{"name": "zipkin", "typed_config": object{
+	hcm["tracing"] = jsonObject{"random_sampling": jsonObject{"value": 100},
+		"provider": jsonObject{"name": "zipkin", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector",
 			"collector_endpoint": "/", "collector_endpoint_version": "HTTP_JSON"}}}
 	filters := hcm["http_filters"].([]any)
-	router := filters[len(filters)-1].(object)
-	router["typed_config"].(object)["strict_check_headers"] = []any{"x-envoy-max-retries"}
-	hcm["http_filters"] = append(filters[:len(filters)-1], object{"name": "state", "typed_config": object{
+	router := filters[len(filters)-1].(jsonObject)
+	router["typed_config"].(jsonObject)["strict_check_headers"] = []any{"x-envoy-max-retries"}
+	hcm["http_filters"] = append(filters[:len(filters)-1], jsonObject{"name": "state", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config",
-		"on_request_headers": []any{object{
+		"on_request_headers": []any{jsonObject{
 			"object_key": "my.text", "factory_key": "envoy.string",
-			"format_string": object{"text_format_source": object{"inline_string": "%REQ(x-state?:path)%"}}}}}},
-		object{"name": "retries", "typed_config": object{
+			"format_string": jsonObject{"text_format_source": jsonObject{"inline_string": "%REQ(x-state?:path)%"}}}}}},
+		jsonObject{"name": "retries", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation",
-			"mutations": object{
+			"mutations": jsonObject{
 				"request_mutations": []any{
-					object{
-						"append": object{"header": object{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}},
+					jsonObject{
+						"append": jsonObject{"header": jsonObject{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}},
 					},
 				}}}}, router)
-	vhost := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
+	vhost := hcm["route_config"].(jsonObject)["virtual_hosts"].([]any)[0].(jsonObject)
 	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleMetadata("virtual host")
 	routes := vhost["routes"].([]any)
-	routes[0].(object)["metadata"] = sampleMetadata("route")
-	pod := routes[0].(object)["route"].(object)["cluster"]
+	routes[0].(jsonObject)["metadata"] = sampleMetadata("route")
+	pod := routes[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var added []any
-	route := func(path string, action object) {
-		o := object{"name": path, "match": object{"prefix": path}}
+	route := func(path string, action jsonObject) {
+		o := jsonObject{"name": path, "match": jsonObject{"prefix": path}}
 		if action["cluster"] != nil {
 			o["route"] = action
 		} else {
@@ -171,42 +171,42 @@ func addFaultRoutes(listener object, s *sidebyside.Side) {
 		added = append(added, o)
 	}
 	const fault = "type.googleapis.com/envoy.extensions.filters.http.fault.v3.HTTPFault"
-	all := object{"numerator": 100}
-	route("/no-cluster", object{"cluster": "not-there"})
-	route("/empty", object{"cluster": "empty"})
-	route("/closed", object{"cluster": "closed"})
-	route("/retried-closed", object{
-		"cluster": "closed", "retry_policy": object{"retry_on": "connect-failure", "num_retries": 1},
+	all := jsonObject{"numerator": 100}
+	route("/no-cluster", jsonObject{"cluster": "not-there"})
+	route("/empty", jsonObject{"cluster": "empty"})
+	route("/closed", jsonObject{"cluster": "closed"})
+	route("/retried-closed", jsonObject{
+		"cluster": "closed", "retry_policy": jsonObject{"retry_on": "connect-failure", "num_retries": 1},
 	})
-	route("/overflow", object{"cluster": "overflow"})
-	route("/http2", object{"cluster": "http2"})
-	route("/short", object{"cluster": "short"})
-	route("/dropped", object{"cluster": "dropped"})
-	route("/nearly-dropped", object{"cluster": "nearly-dropped"})
-	route("/unresolved", object{"cluster": "unresolved"})
-	route("/max-duration", object{
-		"cluster": pod, "timeout": "0s", "max_stream_duration": object{"max_stream_duration": "1s"},
+	route("/overflow", jsonObject{"cluster": "overflow"})
+	route("/http2", jsonObject{"cluster": "http2"})
+	route("/short", jsonObject{"cluster": "short"})
+	route("/dropped", jsonObject{"cluster": "dropped"})
+	route("/nearly-dropped", jsonObject{"cluster": "nearly-dropped"})
+	route("/unresolved", jsonObject{"cluster": "unresolved"})
+	route("/max-duration", jsonObject{
+		"cluster": pod, "timeout": "0s", "max_stream_duration": jsonObject{"max_stream_duration": "1s"},
 	})
-	route("/timeout", object{"cluster": pod, "timeout": "1s"})
-	route("/per-try", object{
-		"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"},
+	route("/timeout", jsonObject{"cluster": pod, "timeout": "1s"})
+	route("/per-try", jsonObject{
+		"cluster": pod, "retry_policy": jsonObject{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"},
 	})
-	route("/status/503/retried", object{"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 2}})
-	route("/idle", object{"cluster": pod, "timeout": "0s", "idle_timeout": "1s"})
-	route("/rewritten", object{"cluster": pod, "prefix_rewrite": "/elsewhere", "host_rewrite_literal": "other:80"})
-	route("/tls", object{"cluster": "tls"})
-	route("/direct", object{"direct_response": object{"status": 418, "body": object{"inline_string": "teapot"}}})
-	route("/redirect", object{"redirect": object{"path_redirect": "/elsewhere"}})
+	route("/status/503/retried", jsonObject{"cluster": pod, "retry_policy": jsonObject{"retry_on": "5xx", "num_retries": 2}})
+	route("/idle", jsonObject{"cluster": pod, "timeout": "0s", "idle_timeout": "1s"})
+	route("/rewritten", jsonObject{"cluster": pod, "prefix_rewrite": "/elsewhere", "host_rewrite_literal": "other:80"})
+	route("/tls", jsonObject{"cluster": "tls"})
+	route("/direct", jsonObject{"direct_response": jsonObject{"status": 418, "body": jsonObject{"inline_string": "teapot"}}})
+	route("/redirect", jsonObject{"redirect": jsonObject{"path_redirect": "/elsewhere"}})
 	added = append(added,
-		object{"name": "abort", "match": object{"prefix": "/abort"}, "route": object{"cluster": pod},
-			"typed_per_filter_config": object{
-				"envoy.filters.http.fault": object{
-					"@type": fault, "abort": object{"http_status": 555, "percentage": all},
+		jsonObject{"name": "abort", "match": jsonObject{"prefix": "/abort"}, "route": jsonObject{"cluster": pod},
+			"typed_per_filter_config": jsonObject{
+				"envoy.filters.http.fault": jsonObject{
+					"@type": fault, "abort": jsonObject{"http_status": 555, "percentage": all},
 				}}},
-		object{"name": "delay", "match": object{"prefix": "/delay"}, "route": object{"cluster": pod},
-			"typed_per_filter_config": object{
-				"envoy.filters.http.fault": object{
-					"@type": fault, "delay": object{"fixed_delay": "0.05s", "percentage": all},
+		jsonObject{"name": "delay", "match": jsonObject{"prefix": "/delay"}, "route": jsonObject{"cluster": pod},
+			"typed_per_filter_config": jsonObject{
+				"envoy.filters.http.fault": jsonObject{
+					"@type": fault, "delay": jsonObject{"fixed_delay": "0.05s", "percentage": all},
 				}}})
 	added = append(append(added, addRateLimitFilters(hcm, pod)...), addExtAuthzFilters(hcm, pod))
 	vhost["routes"] = append(added, routes...)
@@ -215,12 +215,12 @@ func addFaultRoutes(listener object, s *sidebyside.Side) {
 // tcpServices lists the additional services, one for each TCP scenario.
 var tcpServices = []struct {
 	name, cluster string
-	extra         object
+	extra         jsonObject
 }{
-	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", object{"max_connect_attempts": 2}},
+	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", jsonObject{"max_connect_attempts": 2}},
 	{"tcp-no-cluster", "not-there", nil},
-	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", object{"max_downstream_connection_duration": "2s"}},
-	{"tcp-idle", "", object{"idle_timeout": "2s"}},
+	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", jsonObject{"max_downstream_connection_duration": "2s"}},
+	{"tcp-idle", "", jsonObject{"idle_timeout": "2s"}},
 	{"tcp-authorized", "", nil}, {"tcp-unauthorized", "", nil}, {"tcp-authz-fails", "", nil},
 	{tcpResetService, "", nil},
 	{missingECDSService, "", nil},
@@ -234,33 +234,33 @@ const tcpResetService = "tcp-reset"
 // configuration should arrive through ECDS but never does.
 const missingECDSService = "unconfigured"
 
-func missingECDSManager(s *sidebyside.Side) object {
-	source := object{"ads": object{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
+func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
+	source := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
 	if s.Name == "Envoy" { // Envoy has no control plane here
 		file := filepath.Join(s.Dir, "extensions.yaml")
 		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
 			panic(err)
 		}
-		source = object{
-			"path_config_source": object{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3",
+		source = jsonObject{
+			"path_config_source": jsonObject{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3",
 		}
 	}
-	return object{"name": "envoy.filters.network.http_connection_manager", "typed_config": object{
+	return jsonObject{"name": "envoy.filters.network.http_connection_manager", "typed_config": jsonObject{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
 		"stat_prefix": missingECDSService, "access_log": accessLoggers(s),
-		"route_config": object{"name": missingECDSService,
-			"virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
-				object{"name": "default", "match": object{"prefix": "/"}, "direct_response": object{"status": 200}}}}}},
+		"route_config": jsonObject{"name": missingECDSService,
+			"virtual_hosts": []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": []any{
+				jsonObject{"name": "default", "match": jsonObject{"prefix": "/"}, "direct_response": jsonObject{"status": 200}}}}}},
 		"http_filters": []any{
-			object{
+			jsonObject{
 				"name": "extensions.istio.io/trafficextension/default.missing",
-				"config_discovery": object{
+				"config_discovery": jsonObject{
 					"config_source": source,
 					"type_urls":     []any{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"},
 				},
 			},
-			object{
-				"name": "envoy.filters.http.router", "typed_config": object{
+			jsonObject{
+				"name": "envoy.filters.http.router", "typed_config": jsonObject{
 					"@type": "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router",
 				},
 			}},
@@ -269,29 +269,29 @@ func missingECDSManager(s *sidebyside.Side) object {
 
 func tcpAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
 
-func addTCPServices(listener object, s *sidebyside.Side) {
+func addTCPServices(listener jsonObject, s *sidebyside.Side) {
 	chains := listener["filter_chains"].([]any)
-	pod := chains[0].(object)["name"]
-	ranges := listener["filter_chain_matcher"].(object)["matcher_tree"].(object)["custom_match"].(object)["typed_config"].(object)
+	pod := chains[0].(jsonObject)["name"]
+	ranges := listener["filter_chain_matcher"].(jsonObject)["matcher_tree"].(jsonObject)["custom_match"].(jsonObject)["typed_config"].(jsonObject)
 	match := ranges["range_matchers"].([]any)
 	for i, t := range tcpServices {
 		cluster := any(t.cluster)
 		if t.cluster == "" {
 			cluster = pod
 		}
-		proxy := object{
+		proxy := jsonObject{
 			"@type":       "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy",
 			"stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(s),
 		}
 		maps.Copy(proxy, t.extra)
-		filters := []any{object{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
+		filters := []any{jsonObject{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
 		if strings.Contains(t.name, "auth") {
 			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
 		if t.name == missingECDSService {
-			filters = []any{missingECDSManager(s)}
+			filters = []any{missingECDSConnectionManager(s)}
 		}
-		chains = append(chains, object{"name": t.name, "filters": filters})
+		chains = append(chains, jsonObject{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
 		if err != nil {
 			panic(err) // the value was decoded from JSON
@@ -310,16 +310,16 @@ func addTCPServices(listener object, s *sidebyside.Side) {
 func logFile(s *sidebyside.Side) string { return filepath.Join(s.Dir, "log") }
 
 func accessLoggers(s *sidebyside.Side) []any {
-	format := object{"port": "%DOWNSTREAM_REMOTE_PORT%"}
-	for _, op := range faultOperators {
+	format := jsonObject{"port": "%DOWNSTREAM_REMOTE_PORT%"}
+	for _, op := range failureLogOperators {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), shapeLoggers(s), serviceLoggers()),
-		fileLogger(logFile(s), object{"json_format": format}))
+	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), logFormatLoggers(s), grpcServiceLoggers()),
+		fileLogger(logFile(s), jsonObject{"json_format": format}))
 }
 
-func fileLogger(path string, format object) object {
-	return object{"name": "file", "typed_config": object{
+func fileLogger(path string, format jsonObject) jsonObject {
+	return jsonObject{"name": "file", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": path,
 		"log_format": format}}
 }
@@ -356,7 +356,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 	method, path, _ := strings.Cut(f.request, " ")
 	switch f.kind {
 	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSService:
-		authority := sidebyside.Authority
+		authority := sidebyside.ServiceAuthority
 		if f.kind == missingECDSService {
 			authority = tcpAuthority(len(tcpServices) - 1)
 		}
@@ -366,7 +366,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-syncPoint(s, query)
+				<-podClientSignal(s, query)
 				cancel()
 			}()
 		}
@@ -395,7 +395,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 			client.CloseIdleConnections()
 		}
 	case "raw":
-		conn, err := c.Tunnel(sidebyside.Authority)
+		conn, err := c.OpenTunnel(sidebyside.ServiceAuthority)
 		if err != nil {
 			return 0, err
 		}
@@ -412,13 +412,13 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 	case "tcp":
 		i := slices.IndexFunc(tcpServices, func(t struct {
 			name, cluster string
-			extra         object
+			extra         jsonObject
 		}) bool {
 			return t.name == f.request
 		})
-		conn, err := c.Tunnel(tcpAuthority(i))
+		conn, err := c.OpenTunnel(tcpAuthority(i))
 		if err != nil {
-			return c.Port(), nil //nolint:nilerr // an immediate close is a valid outcome
+			return c.LastLocalPort(), nil //nolint:nilerr // an immediate close is a valid outcome
 		}
 		_ = conn.SetDeadline(time.Now().Add(responseTimeout))
 		text := "x"
@@ -438,20 +438,20 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 	default:
 		return 0, fmt.Errorf("fault %s: unknown kind %q", f.name, f.kind)
 	}
-	return c.Port(), nil
+	return c.LastLocalPort(), nil
 }
 
 // TestAccessLogsMatchEnvoy triggers each fault through Envoy and gowaypoint,
 // and verifies that both log the same value for every operator.
 func TestAccessLogsMatchEnvoy(t *testing.T) {
 	all := readFaults(t)
-	syncPoints.Clear()
+	podClientSignals.Clear()
 	operatorFixtures = readFixtures(t)
 	logFilters = readFilters(t)
-	formatShapes = readShapes(t)
-	lab := sidebyside.Start(t, sidebyside.Options{Edit: configureFaults, Serve: servePod, Method: "GET"})
+	wholeLogFormats = readLogFormats(t)
+	lab := sidebyside.Start(t, sidebyside.Options{EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET"})
 	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.EachParallel(func(s *sidebyside.Side) {
+	lab.ForEachSideParallel(func(s *sidebyside.Side) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		// Limit concurrency, because more requests would make the short
@@ -473,29 +473,29 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 		wg.Wait()
 	})
 	flushLogsAndStop(lab, all, ports)
-	lab.Each(func(s *sidebyside.Side) { ports[s]["connect"] = ports[s]["ok"] })
+	lab.ForEachSide(func(s *sidebyside.Side) { ports[s]["connect"] = ports[s]["ok"] })
 	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFixtures, lab, ports) })
 	t.Run("filters", func(t *testing.T) { compareFilters(t, lab, ports) })
-	t.Run("shapes", func(t *testing.T) { compareShapes(t, lab, ports) })
-	t.Run("services", func(t *testing.T) { compareServices(t, all, lab, ports) })
-	t.Run("flags", func(t *testing.T) { compareFaults(t, all, lab, ports) })
+	t.Run("shapes", func(t *testing.T) { compareLogFormats(t, lab, ports) })
+	t.Run("services", func(t *testing.T) { compareLogServiceEntries(t, all, lab, ports) })
+	t.Run("flags", func(t *testing.T) { compareFaultLogs(t, all, lab, ports) })
 }
 
 // compareFaults compares the values of [faultOperators] in the two sides' log
 // lines for each fault.
-func compareFaults(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
 	for _, f := range all {
 		a, b := envoyEntries[ports[lab.Envoy][f.name]], waypointEntries[ports[lab.Waypoint][f.name]]
 		if a == nil {
-			a = object{}
+			a = jsonObject{}
 		}
 		if b == nil {
-			b = object{}
+			b = jsonObject{}
 		}
-		for _, op := range append([]string{"lines"}, faultOperators...) {
-			x, y := lab.Envoy.Normalize(formatValue(a[op])), lab.Waypoint.Normalize(formatValue(b[op]))
+		for _, op := range append([]string{"lines"}, failureLogOperators...) {
+			x, y := lab.Envoy.MaskNetworkPrefix(formatValue(a[op])), lab.Waypoint.MaskNetworkPrefix(formatValue(b[op]))
 			if op == "RESPONSE_FLAGS" && x != f.envoyFlags {
 				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyFlags)
 			}
@@ -528,11 +528,11 @@ func formatValue(v any) string {
 
 // logEntriesByPort returns a side's last JSON log entry for each client port.
 // It adds the key "lines" with the number of entries for that port.
-func logEntriesByPort(t *testing.T, s *sidebyside.Side) map[int]object {
+func logEntriesByPort(t *testing.T, s *sidebyside.Side) map[int]jsonObject {
 	t.Helper()
-	out := map[int]object{}
+	out := map[int]jsonObject{}
 	for _, line := range readLogLines(t, logFile(s)) {
-		var o object
+		var o jsonObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
 			t.Fatalf("not JSON: %v: %s", err, line)
 		}

@@ -23,7 +23,7 @@ import (
 // A logFilter is an entry of testdata/filters.txt.
 type logFilter struct {
 	name   string
-	filter object
+	filter jsonObject
 }
 
 // logFilters holds the access log filters under test. It is set before the
@@ -56,8 +56,8 @@ func filterLogPath(s *sidebyside.Side, i int) string {
 // the client's port.
 func filterLoggers(s *sidebyside.Side) (all []any) {
 	for i, f := range logFilters {
-		l := fileLogger(filterLogPath(s, i), object{
-			"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
+		l := fileLogger(filterLogPath(s, i), jsonObject{
+			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
 		})
 		l["filter"] = f.filter
 		all = append(all, l)
@@ -74,7 +74,7 @@ var malformedRequests = regexp.MustCompile("^(bad-(header|length|version)|nul|ab
 func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	for i, f := range logFilters {
 		passed := map[*sidebyside.Side]map[string]bool{}
-		lab.Each(func(s *sidebyside.Side) {
+		lab.ForEachSide(func(s *sidebyside.Side) {
 			lines := map[string]bool{}
 			for _, line := range readLogLines(t, filterLogPath(s, i)) {
 				lines[line] = true

@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-var record = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
+var recordFlag = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
 // fixtureRequests lists the requests from testdata/faults.txt whose values the
 // fixtures record. "connect" is the CONNECT request that carries the first of
@@ -45,7 +45,7 @@ const http2Port, tlsPort = 8081, 8443
 
 // logForms lists the four variants of a log format, namely JSON and text, each
 // with and without omit_empty_values.
-var logForms = []struct {
+var logFormatVariants = []struct {
 	name       string
 	json, omit bool
 }{
@@ -63,9 +63,9 @@ var operatorFixtures []*operatorFixture
 // operatorLoggers returns a logger for each of the [logForms]. Each logs every
 // operator to a separate file.
 func operatorLoggers(s *sidebyside.Side) (all []any) {
-	for _, form := range logForms {
+	for _, form := range logFormatVariants {
 		var names []string
-		object := object{}
+		object := jsonObject{}
 		for _, f := range operatorFixtures {
 			names = append(names, f.format)
 			object[f.format] = f.format
@@ -90,30 +90,30 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 }
 
 // sampleMetadata returns filter metadata that has a value of each type.
-func sampleMetadata(where string) object {
-	return object{"filter_metadata": object{"test": object{
+func sampleMetadata(where string) jsonObject {
+	return jsonObject{"filter_metadata": jsonObject{"test": jsonObject{
 		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil,
-		"list": []any{"a", 1, object{"in": "list"}},
-		"deep": object{"er": object{"est": "below " + where}},
+		"list": []any{"a", 1, jsonObject{"in": "list"}},
+		"deep": jsonObject{"er": jsonObject{"est": "below " + where}},
 	}}}
 }
 
 // upstreamTLSSocket returns a copy of the HBONE transport socket, adapted for a
 // plain TLS upstream.
-func upstreamTLSSocket(r *testmesh.Resources) object {
+func upstreamTLSSocket(r *testmesh.Resources) jsonObject {
 	for _, c := range r.Clusters {
 		if c["name"] == "connect_originate" {
 			b, err := json.Marshal(c["transport_socket"])
 			if err != nil {
 				panic(err) // the value was decoded from JSON
 			}
-			var socket object
+			var socket jsonObject
 			if err := json.Unmarshal(b, &socket); err != nil {
 				panic(err)
 			}
-			config := socket["typed_config"].(object)
+			config := socket["typed_config"].(jsonObject)
 			config["sni"] = "pod.example"
-			delete(config["common_tls_context"].(object), "alpn_protocols")
+			delete(config["common_tls_context"].(jsonObject), "alpn_protocols")
 			return socket
 		}
 	}
@@ -140,33 +140,33 @@ func compareOperators(
 ) {
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
-		if *record {
+		if *recordFlag {
 			f.envoyValues, f.waypointValues = map[string]string{}, map[string]string{}
 		}
 		for _, name := range fixtureRequests {
 			a := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name])
 			b := f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
-			if *record {
+			if *recordFlag {
 				f.envoyValues[name] = a
 				if b != a {
 					f.waypointValues[name] = b
 				}
 				continue
 			}
-			wantA, wantB := f.want(name)
+			wantA, wantB := f.wantValues(name)
 			if a != wantA {
-				t.Errorf("%s of %s: Envoy logs %s, %s says %s", f.format, name, a, operatorFile, wantA)
+				t.Errorf("%s of %s: Envoy logs %s, %s says %s", f.format, name, a, operatorFixtureFile, wantA)
 			}
 			if b != wantB {
 				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
 			}
 		}
-		if len(f.waypointValues) > 0 && len(f.reason) == 0 {
-			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFile)
+		if len(f.waypointValues) > 0 && len(f.differenceReason) == 0 {
+			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFixtureFile)
 		}
 		// If the proxies agree in JSON, they must also agree in the other log
 		// forms.
-		for i := 1; i < len(logForms); i++ {
+		for i := 1; i < len(logFormatVariants); i++ {
 			for name := range ports[lab.Envoy] {
 				if envoyLogs[0][name] != nil {
 					continue
@@ -187,14 +187,14 @@ func compareOperators(
 					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
 				// Control characters differ, as described in
 				// docs/reference/envoy-differences.md.
-				if a != b && (logForms[i].json || f.format != "%QUERY_PARAM(ctl)%") {
-					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logForms[i].name, a, b)
+				if a != b && (logFormatVariants[i].json || f.format != "%QUERY_PARAM(ctl)%") {
+					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logFormatVariants[i].name, a, b)
 					break // other requests likely differ in the same way
 				}
 			}
 		}
 	}
-	if *record {
+	if *recordFlag {
 		writeFixtures(t, all, fixtureRequests)
 	}
 }
@@ -207,8 +207,8 @@ type operatorValues map[string]string
 // CONNECT request.
 func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) []map[string]operatorValues {
 	t.Helper()
-	out := make([]map[string]operatorValues, len(logForms))
-	for i, form := range logForms {
+	out := make([]map[string]operatorValues, len(logFormatVariants))
+	for i, form := range logFormatVariants {
 		out[i] = map[string]operatorValues{}
 		for _, line := range readLogLines(t, filepath.Join(s.Dir, form.name)) {
 			v := operatorValues{}
@@ -257,12 +257,12 @@ func (f *operatorFixture) normalizedValue(
 	if !ok {
 		return "left out"
 	}
-	if f.class == "packed" && http2Requests[request] ||
-		(f.class == "size" || f.class == "tunnel") && request == "connect" {
-		return normalizers["number"](v)
+	if f.normalizerName == "packed" && http2Requests[request] ||
+		(f.normalizerName == "size" || f.normalizerName == "tunnel") && request == "connect" {
+		return logValueNormalizers["number"](v)
 	}
-	if f.class == "size" ||
-		f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
+	if f.normalizerName == "size" ||
+		f.normalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
@@ -271,7 +271,7 @@ func (f *operatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return normalizers[f.class](s.Normalize(v))
+	return logValueNormalizers[f.normalizerName](s.MaskNetworkPrefix(v))
 }
 
 // flushLogsAndStop stops both proxies after they have written their logs. Envoy
@@ -280,7 +280,7 @@ func (f *operatorFixture) normalizedValue(
 // faults, and then for more than a second.
 func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.Side]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
-	lab.Each(func(s *sidebyside.Side) {
+	lab.ForEachSide(func(s *sidebyside.Side) {
 		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
@@ -288,12 +288,12 @@ func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebysid
 	// Each iteration queries the admin port, so that time during which the
 	// proxy is not running does not count.
 	admin := lab.Waypoint.Proxy.(interface {
-		Admin(ctx context.Context, method, path string) ([]byte, error)
+		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
 	})
 	for range 15 {
 		time.Sleep(100 * time.Millisecond)
 		// Stop reports a proxy that has exited.
-		_, _ = admin.Admin(context.Background(), http.MethodGet, "/ready")
+		_, _ = admin.AdminRequest(context.Background(), http.MethodGet, "/ready")
 	}
-	lab.Each((*sidebyside.Side).Stop)
+	lab.ForEachSide((*sidebyside.Side).Stop)
 }

@@ -16,18 +16,18 @@ import (
 // each other. The channel for a query string is closed when the pod hangs in
 // that request. The channel for a path is closed when the client has received
 // the start of the response.
-var syncPoints sync.Map
+var podClientSignals sync.Map
 
-func syncPoint(s *sidebyside.Side, query string) chan struct{} {
-	c, _ := syncPoints.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func podClientSignal(s *sidebyside.Side, query string) chan struct{} {
+	c, _ := podClientSignals.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
 func signalResponseStarted(s *sidebyside.Side, path string) {
-	if _, loaded := syncPoints.LoadOrStore(s.Name+" has "+path, nil); !loaded {
-		close(syncPoint(s, path))
+	if _, loaded := podClientSignals.LoadOrStore(s.Name+" has "+path, nil); !loaded {
+		close(podClientSignal(s, path))
 	}
 }
 
@@ -35,7 +35,7 @@ func signalResponseStarted(s *sidebyside.Side, path string) {
 // the start of the response, which shows that the proxy has forwarded it.
 func awaitResponseStarted(s *sidebyside.Side, path string) {
 	select {
-	case <-syncPoint(s, path):
+	case <-podClientSignal(s, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
@@ -65,7 +65,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
-				close(syncPoint(s, r.URL.RawQuery))
+				close(podClientSignal(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -88,7 +88,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
 				awaitResponseStarted(s, r.URL.RequestURI())
-				close(syncPoint(s, r.URL.RawQuery))
+				close(podClientSignal(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false

@@ -19,38 +19,38 @@ import (
 // addRateLimitFilters adds the local and global rate limit filters to hcm and
 // returns routes that trigger them. The route /limited has an empty token
 // bucket, and the other routes call the rate limit service.
-func addRateLimitFilters(hcm object, pod any) []any {
+func addRateLimitFilters(hcm jsonObject, pod any) []any {
 	const (
 		local  = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit"
 		global = "type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
 	)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
-		any(object{
+		any(jsonObject{
 			"name":         "envoy.filters.http.local_ratelimit",
-			"typed_config": object{"@type": local, "stat_prefix": "local"},
+			"typed_config": jsonObject{"@type": local, "stat_prefix": "local"},
 		}),
-		any(object{"name": "envoy.filters.http.ratelimit",
-			"typed_config": object{"@type": global, "domain": "test", "failure_mode_deny": true, "timeout": "10s",
-				"rate_limit_service": object{
+		any(jsonObject{"name": "envoy.filters.http.ratelimit",
+			"typed_config": jsonObject{"@type": global, "domain": "test", "failure_mode_deny": true, "timeout": "10s",
+				"rate_limit_service": jsonObject{
 					"transport_api_version": "V3",
-					"grpc_service":          object{"envoy_grpc": object{"cluster_name": "limits"}},
+					"grpc_service":          jsonObject{"envoy_grpc": jsonObject{"cluster_name": "limits"}},
 				}}}))
-	all := object{"default_value": object{"numerator": 100}}
+	all := jsonObject{"default_value": jsonObject{"numerator": 100}}
 	routes := []any{
-		object{"name": "/limited", "match": object{"prefix": "/limited"}, "route": object{"cluster": pod},
-			"typed_per_filter_config": object{
-				"envoy.filters.http.local_ratelimit": object{"@type": local, "stat_prefix": "limited",
+		jsonObject{"name": "/limited", "match": jsonObject{"prefix": "/limited"}, "route": jsonObject{"cluster": pod},
+			"typed_per_filter_config": jsonObject{
+				"envoy.filters.http.local_ratelimit": jsonObject{"@type": local, "stat_prefix": "limited",
 					"filter_enabled":  all,
 					"filter_enforced": all,
-					"token_bucket":    object{"max_tokens": 0, "fill_interval": "1s"}}}},
+					"token_bucket":    jsonObject{"max_tokens": 0, "fill_interval": "1s"}}}},
 	}
 	for _, path := range []string{"/over-limit", "/limit-unknown", "/limit-hangs"} {
 		routes = append(routes,
-			object{"name": path, "match": object{"prefix": path}, "route": object{"cluster": pod, "rate_limits": []any{
-				object{
+			jsonObject{"name": path, "match": jsonObject{"prefix": path}, "route": jsonObject{"cluster": pod, "rate_limits": []any{
+				jsonObject{
 					"actions": []any{
-						object{"request_headers": object{"header_name": ":path", "descriptor_key": "path"}},
+						jsonObject{"request_headers": jsonObject{"header_name": ":path", "descriptor_key": "path"}},
 					},
 				}}}})
 	}
@@ -73,7 +73,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
 		}, nil
 	case "/limit-hangs":
-		close(syncPoint(s.side, query))
+		close(podClientSignal(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

@@ -38,16 +38,16 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A filterGroup is a filter chain together with the requests that are sent
 // through it.
-type filterGroup struct {
-	Name    string   `json:"name"`
-	Filters []object `json:"filters"` // typed_config of filter-0, filter-1 and so on
+type filterChainCase struct {
+	Name    string       `json:"name"`
+	Filters []jsonObject `json:"filters"` // typed_config of filter-0, filter-1 and so on
 	// Routes holds per-route filter configurations, keyed by path prefix and
 	// then by filter name.
-	Routes map[string]object `json:"routes"`
+	Routes map[string]jsonObject `json:"routes"`
 	// HTTP2 makes the backend use HTTP/2.
 	HTTP2 bool `json:"http2"`
 	// Requests have the form "header=value ... METHOD /path body", where body
@@ -57,22 +57,22 @@ type filterGroup struct {
 	Requests []string `json:"requests"`
 }
 
-func (g *filterGroup) configure(r *testmesh.Resources) {
+func (g *filterChainCase) configure(r *testmesh.Resources) {
 	hcm := sidebyside.ConnectionManager(r)
-	isRBAC := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
+	isRBAC := func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
 	for i, c := range g.Filters {
 		filters = slices.Insert(filters, len(filters)-1,
-			any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
+			any(jsonObject{"name": fmt.Sprint("filter-", i), "typed_config": c}))
 	}
 	hcm["http_filters"] = filters
-	host := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
-	baseRoute := host["routes"].([]any)[0].(object)
-	directResponse := object{"status": 503, "body": object{"inline_string": strings.Repeat("no ", 30)}}
-	routes := []any{object{"match": object{"prefix": "/direct"}, "direct_response": directResponse}}
+	host := hcm["route_config"].(jsonObject)["virtual_hosts"].([]any)[0].(jsonObject)
+	baseRoute := host["routes"].([]any)[0].(jsonObject)
+	directResponse := jsonObject{"status": 503, "body": jsonObject{"inline_string": strings.Repeat("no ", 30)}}
+	routes := []any{jsonObject{"match": jsonObject{"prefix": "/direct"}, "direct_response": directResponse}}
 	for _, path := range slices.Sorted(maps.Keys(g.Routes)) {
 		r := maps.Clone(baseRoute)
-		r["name"], r["match"], r["typed_per_filter_config"] = path, object{"prefix": path}, g.Routes[path]
+		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, g.Routes[path]
 		routes = append(routes, r)
 	}
 	host["routes"] = append(routes, baseRoute)
@@ -80,7 +80,7 @@ func (g *filterGroup) configure(r *testmesh.Resources) {
 
 // ServeHTTP implements the backend. It builds the response from the request's
 // query string.
-func (g *filterGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *filterChainCase) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	body := bytes.Repeat([]byte("hello world "), 10_000)
 	if n, err := strconv.Atoi(q.Get("size")); err == nil {
@@ -145,12 +145,12 @@ func formatHeaders(h http.Header) string {
 
 // serve runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
 // HTTP/1.1 otherwise.
-func (g *filterGroup) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
+func (g *filterChainCase) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
 	if g.HTTP2 {
-		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: g})
+		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: g})
 		return
 	}
-	l := &singleConnListener{conn: c.Socket(), connClosed: make(chan struct{})}
+	l := &singleConnListener{conn: c.AsNetConn(), connClosed: make(chan struct{})}
 	// Returns when the connection closes.
 	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l)
 }
@@ -224,7 +224,7 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var groups []filterGroup
+	var groups []filterChainCase
 	sidebyside.ReadYAML(t, "testdata/groups.yaml", &groups)
 	for _, g := range groups {
 		t.Run(g.Name, func(t *testing.T) {
@@ -233,13 +233,13 @@ func TestSameAsEnvoy(t *testing.T) {
 				port = testmesh.HTTP2
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Serve: g.serve, Port: port,
-				Edit: func(_ *sidebyside.Side, r *testmesh.Resources) { g.configure(r) },
+				ServeTunnel: g.serve, PortProtocol: port,
+				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) { g.configure(r) },
 			})
-			got := map[*sidebyside.Side][]sidebyside.Outcome{}
-			lab.Each(func(s *sidebyside.Side) {
+			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.Side) {
 				for v, client := range []*http.Client{
-					s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+					s.Client().HTTP(sidebyside.ServiceAuthority, false), s.Client().HTTP(sidebyside.ServiceAuthority, true),
 				} {
 					for _, request := range g.Requests {
 						o, err := sendRequest(client, request)
@@ -247,7 +247,7 @@ func TestSameAsEnvoy(t *testing.T) {
 							o = map[string]string{"error": "some"}
 							t.Logf("%s: %s: %v", s.Name, request, err)
 						}
-						got[s] = append(got[s], sidebyside.Outcome{
+						got[s] = append(got[s], sidebyside.RequestOutcome{
 							Case: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
 						})
 					}

@@ -25,13 +25,13 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // An originationCase is an entry of testdata/cases.yaml.
-type originationCase struct {
+type tlsOriginationCase struct {
 	Name                     string
 	HTTP2                    bool `json:"http2"`
-	Options, TLS, Validation object
+	Options, TLS, Validation jsonObject
 	Untrusted                bool
 	Hostname                 string // the endpoint's hostname
 	Rewrite                  string // the route's host_rewrite_literal
@@ -39,37 +39,37 @@ type originationCase struct {
 }
 
 type caseFile struct {
-	Cases []originationCase `json:"cases"`
+	Cases []tlsOriginationCase `json:"cases"`
 }
 
 const httpOptionsType = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 // clusterConfig returns the case's cluster for the server at address. ca is the
 // PEM certificate that verifies the server.
-func (c *originationCase) clusterConfig(address, ca string) object {
+func (c *tlsOriginationCase) clusterConfig(address, ca string) jsonObject {
 	o := sidebyside.StaticCluster(c.Name, address, c.HTTP2)
 	if c.Options != nil {
-		o["typed_extension_protocol_options"].(object)[httpOptionsType].(object)["upstream_http_protocol_options"] = c.Options
+		o["typed_extension_protocol_options"].(jsonObject)[httpOptionsType].(jsonObject)["upstream_http_protocol_options"] = c.Options
 	}
-	endpoint := o["load_assignment"].(object)["endpoints"].([]any)[0].(object)["lb_endpoints"].([]any)[0].(object)["endpoint"].(object)
+	endpoint := o["load_assignment"].(jsonObject)["endpoints"].([]any)[0].(jsonObject)["lb_endpoints"].([]any)[0].(jsonObject)["endpoint"].(jsonObject)
 	if c.Hostname != "" {
 		endpoint["hostname"] = c.Hostname
 	}
-	common := object{"tls_params": object{"tls_maximum_protocol_version": "TLSv1_3"}}
+	common := jsonObject{"tls_params": jsonObject{"tls_maximum_protocol_version": "TLSv1_3"}}
 	if c.HTTP2 {
 		common["alpn_protocols"] = []any{"h2"}
 	}
 	if !c.Untrusted {
-		v := object{"trusted_ca": object{"inline_string": ca}}
+		v := jsonObject{"trusted_ca": jsonObject{"inline_string": ca}}
 		maps.Copy(v, c.Validation)
 		common["validation_context"] = v
 	}
-	context := object{
+	context := jsonObject{
 		"@type":              "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
 		"common_tls_context": common,
 	}
 	maps.Copy(context, c.TLS)
-	o["transport_socket"] = object{"name": "envoy.transport_sockets.tls", "typed_config": context}
+	o["transport_socket"] = jsonObject{"name": "envoy.transport_sockets.tls", "typed_config": context}
 	return o
 }
 
@@ -94,38 +94,38 @@ func TestSameAsEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.Side, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			address, ca := startTLSServer(t, s)
 			hcm := sidebyside.ConnectionManager(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-				return f.(object)["name"] == "envoy.filters.http.rbac"
+				return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 			})
 			var routes []any
 			for i := range f.Cases {
 				c := &f.Cases[i]
 				r.Clusters = append(r.Clusters, c.clusterConfig(address, ca))
-				action := object{"cluster": c.Name}
+				action := jsonObject{"cluster": c.Name}
 				if c.Rewrite != "" {
 					action["host_rewrite_literal"] = c.Rewrite
 				}
-				routes = append(routes, object{"name": c.Name, "match": object{"path": "/" + c.Name}, "route": action})
+				routes = append(routes, jsonObject{"name": c.Name, "match": jsonObject{"path": "/" + c.Name}, "route": action})
 			}
-			hcm["route_config"].(object)["virtual_hosts"] = []any{
-				object{"name": "all", "domains": []any{"*"}, "routes": routes},
+			hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{
+				jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes},
 			}
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
-	lab.Each(func(s *sidebyside.Side) {
-		client := s.Client().HTTP(sidebyside.Authority, false)
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.Side) {
+		client := s.Client().HTTP(sidebyside.ServiceAuthority, false)
 		for _, c := range f.Cases {
 			for _, request := range c.Requests {
 				o, err := sendRequest(client, c.Name, request)
 				if err != nil {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
-				got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: request, Values: o})
+				got[s] = append(got[s], sidebyside.RequestOutcome{Case: c.Name, Request: request, Values: o})
 			}
 		}
 	})

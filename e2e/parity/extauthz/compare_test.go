@@ -27,16 +27,16 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
 // enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
-	Name   string `json:"name"`
-	Filter object `json:"filter"`
+	Name   string     `json:"name"`
+	Filter jsonObject `json:"filter"`
 	// Route and Host are the filter's configurations for the route and the
 	// virtual host.
-	Route, Host object
+	Route, Host jsonObject
 	// Requests have the form "header=value ... METHOD /path body", where the
 	// method and body are optional. The last path segment selects the service's
 	// response. A body such as "1000bytes" is replaced with that many bytes.
@@ -46,7 +46,7 @@ type filterCase struct {
 
 type caseFile struct {
 	// GRPC and HTTP hold the authorization service's responses, keyed by name.
-	GRPC  map[string]object            `json:"grpc"`
+	GRPC  map[string]jsonObject        `json:"grpc"`
 	HTTP  map[string]httpCheckResponse `json:"http"`
 	Cases []filterCase                 `json:"cases"`
 }
@@ -58,13 +58,13 @@ func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // shadowRBACFilter is an RBAC filter like the one that istiod puts before
 // ext_authz. Its shadow rules match requests that have an x-mark header.
-var shadowRBACFilter = object{"name": "envoy.filters.http.rbac", "typed_config": object{
+var shadowRBACFilter = jsonObject{"name": "envoy.filters.http.rbac", "typed_config": jsonObject{
 	"@type":                    "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
 	"shadow_rules_stat_prefix": "istio_ext_authz_",
-	"shadow_rules": object{"action": "DENY",
-		"policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
-			"permissions": []any{object{"header": object{"name": "x-mark", "present_match": true}}},
-			"principals":  []any{object{"any": true}}}}}}}
+	"shadow_rules": jsonObject{"action": "DENY",
+		"policies": jsonObject{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": jsonObject{
+			"permissions": []any{jsonObject{"header": jsonObject{"name": "x-mark", "present_match": true}}},
+			"principals":  []any{jsonObject{"any": true}}}}}}}
 
 // configureCases adds the clusters of the authorization services to r, and a
 // filter and a virtual host for each case.
@@ -74,51 +74,51 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
 	added := []any{shadowRBACFilter}
-	rc := hcm["route_config"].(object)
-	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	rc := hcm["route_config"].(jsonObject)
+	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var hosts []any
 	for i, c := range cases {
-		added = append(added, object{
+		added = append(added, jsonObject{
 			"name":         filterName(i),
-			"typed_config": merge(object{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter),
+			"typed_config": mergeObjects(jsonObject{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter),
 		})
-		perRoute, perHost := object{}, object{}
+		perRoute, perHost := jsonObject{}, jsonObject{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": extAuthzTypeURL + "PerRoute", "disabled": true}
+				perRoute[filterName(k)] = jsonObject{"@type": extAuthzTypeURL + "PerRoute", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			perRoute[filterName(i)] = merge(object{"@type": extAuthzTypeURL + "PerRoute"}, c.Route)
+			perRoute[filterName(i)] = mergeObjects(jsonObject{"@type": extAuthzTypeURL + "PerRoute"}, c.Route)
 		}
 		if c.Host != nil {
-			perHost[filterName(i)] = merge(object{"@type": extAuthzTypeURL + "PerRoute"}, c.Host)
+			perHost[filterName(i)] = mergeObjects(jsonObject{"@type": extAuthzTypeURL + "PerRoute"}, c.Host)
 		}
-		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod},
+		route := func(name string, match jsonObject) jsonObject {
+			return jsonObject{"name": name, "match": match, "route": jsonObject{"cluster": pod},
 				"typed_per_filter_config": perRoute,
-				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}},
-					object{
-						"header": object{
+				"request_headers_to_add": []any{jsonObject{"header": jsonObject{"key": "x-route", "value": name}},
+					jsonObject{
+						"header": jsonObject{
 							"key": "x-shadow", "value": "%FILTER_STATE(" + filterName(i) + ".shadow:PLAIN)%",
 						},
 					}},
-				"metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
+				"metadata": jsonObject{"filter_metadata": jsonObject{"plans": jsonObject{"plan": "gold"}}}}
 		}
 		hosts = append(hosts,
-			object{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
-				route("special", object{
-					"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}},
-				}), route("plain", object{"prefix": "/"})}})
+			jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
+				route("special", jsonObject{
+					"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
+				}), route("plain", jsonObject{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
 }
 
-func merge(a, b object) object { maps.Copy(a, b); return a }
+func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
 
 // ignoredHeaders lists the headers that are excluded from comparisons, because
 // they are added regardless of external authorization. e2e/parity/accesslog and
@@ -210,11 +210,11 @@ func TestSameAsEnvoy(t *testing.T) {
 	}
 	services := map[string]*authzServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: serveEcho,
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: serveEcho,
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if services[s.Name] == nil {
 				services[s.Name] = &authzServer{
-					grpcResponses: f.GRPC, httpResponses: f.HTTP, received: map[string]string{},
+					grpcResponses: f.GRPC, httpResponses: f.HTTP, checkRequestsByID: map[string]string{},
 				}
 			}
 			server := grpc.NewServer()
@@ -226,20 +226,20 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
-	var outcomes [2][2][]sidebyside.Outcome // indexed by side and HTTP version
+	var outcomes [2][2][]sidebyside.RequestOutcome // indexed by side and HTTP version
 	// Run concurrently, so that the waits for a hanging service overlap.
 	var all sync.WaitGroup
 	sides := []*sidebyside.Side{lab.Envoy, lab.Waypoint}
 	for i, s := range sides {
 		for v := range 2 {
-			client := s.Client().HTTP(sidebyside.Authority, v == 1)
+			client := s.Client().HTTP(sidebyside.ServiceAuthority, v == 1)
 			all.Go(func() {
 				outcomes[i][v] = sendAllRequests(t, client, v, f.Cases, services[s.Name], s == lab.Waypoint)
 			})
 		}
 	}
 	all.Wait()
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
 	for i, s := range sides {
 		got[s] = slices.Concat(outcomes[i][:]...)
 	}
@@ -250,7 +250,7 @@ func TestSameAsEnvoy(t *testing.T) {
 // outcomes. v is 0 for HTTP/1.1 and 1 for HTTP/2.
 func sendAllRequests(
 	t *testing.T, client *http.Client, v int, cases []filterCase, authz *authzServer, isWaypoint bool,
-) (got []sidebyside.Outcome) {
+) (got []sidebyside.RequestOutcome) {
 	for i, c := range cases {
 		for k, request := range c.Requests {
 			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
@@ -262,7 +262,7 @@ func sendAllRequests(
 			if o["asked"] = authz.receivedRequests()[id]; isWaypoint {
 				o["asked"] = stripPrincipals(o["asked"])
 			}
-			got = append(got, sidebyside.Outcome{
+			got = append(got, sidebyside.RequestOutcome{
 				Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
 			})
 		}
@@ -273,9 +273,9 @@ func sendAllRequests(
 // extendTimeouts replaces the short timeouts in the filter configuration o,
 // which are meant for in-process tests. Here the service must receive, and
 // sometimes respond to, a request within the timeout, even on a busy machine.
-func extendTimeouts(o object) {
+func extendTimeouts(o jsonObject) {
 	for name, v := range o {
-		if inner, ok := v.(object); ok {
+		if inner, ok := v.(jsonObject); ok {
 			extendTimeouts(inner)
 		} else if name == "timeout" && v == "0.3s" {
 			o[name] = "2s"

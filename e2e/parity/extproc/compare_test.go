@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
 // enabled only on the case's routes, and the requests to send to those routes.
@@ -31,14 +31,14 @@ type filterCase struct {
 	Name string `json:"name"`
 	// Filter is the filter's configuration, and Route holds its per-route
 	// overrides.
-	Filter object `json:"filter"`
-	Route  object `json:"route"`
+	Filter jsonObject `json:"filter"`
+	Route  jsonObject `json:"route"`
 	// UseGoogleGRPC makes the filter address the ext_proc server with
 	// google_grpc instead of a cluster.
 	UseGoogleGRPC bool `json:"direct"`
 	// Responses holds the ext_proc server's response for each processing phase.
 	// See [extProcServer.Process].
-	Responses object `json:"says"`
+	Responses jsonObject `json:"says"`
 	// Requests have the form "header=value ... METHOD /path body". Each is sent
 	// over HTTP/1.1 and HTTP/2, and the backend echoes it.
 	Requests []string `json:"requests"`
@@ -56,42 +56,42 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
-	rc := hcm["route_config"].(object)
-	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	rc := hcm["route_config"].(jsonObject)
+	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var added, hosts []any
 	for i, c := range cases {
-		config := object{
+		config := jsonObject{
 			"@type":        extProcTypePrefix + "ExternalProcessor",
-			"grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}},
+			"grpc_service": jsonObject{"envoy_grpc": jsonObject{"cluster_name": "processor"}},
 		}
 		if c.UseGoogleGRPC {
-			config["grpc_service"] = object{"google_grpc": object{"target_uri": address, "stat_prefix": "processor"}}
+			config["grpc_service"] = jsonObject{"google_grpc": jsonObject{"target_uri": address, "stat_prefix": "processor"}}
 		}
 		maps.Copy(config, c.Filter)
 		if config["message_timeout"] == nil {
 			config["message_timeout"] = "5s" // allow for a busy machine
 		}
-		added = append(added, object{"name": filterName(i), "typed_config": config})
-		perRoute := object{}
+		added = append(added, jsonObject{"name": filterName(i), "typed_config": config})
+		perRoute := jsonObject{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": extProcTypePrefix + "ExtProcPerRoute", "disabled": true}
+				perRoute[filterName(k)] = jsonObject{"@type": extProcTypePrefix + "ExtProcPerRoute", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			perRoute[filterName(i)] = object{"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.Route}
+			perRoute[filterName(i)] = jsonObject{"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.Route}
 		}
-		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod},
+		route := func(name string, match jsonObject) jsonObject {
+			return jsonObject{"name": name, "match": match, "route": jsonObject{"cluster": pod},
 				"typed_per_filter_config": perRoute,
-				"request_headers_to_add":  []any{object{"header": object{"key": "x-route", "value": name}}}}
+				"request_headers_to_add":  []any{jsonObject{"header": jsonObject{"key": "x-route", "value": name}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
-			route("special", object{
-				"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}},
-			}), route("plain", object{"prefix": "/"})}})
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+			route("special", jsonObject{
+				"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
+			}), route("plain", jsonObject{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
@@ -109,8 +109,8 @@ func TestSameAsEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &cases)
 	processors := map[string]*extProcServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: sidebyside.Echo,
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: sidebyside.Echo,
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			p := &extProcServer{}
 			processors[s.Name] = p
 			server := grpc.NewServer()
@@ -121,13 +121,13 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
 	var mu sync.Mutex
-	lab.EachParallel(func(s *sidebyside.Side) {
-		var outcomes []sidebyside.Outcome
+	lab.ForEachSideParallel(func(s *sidebyside.Side) {
+		var outcomes []sidebyside.RequestOutcome
 		p := processors[s.Name]
 		clients := []*http.Client{
-			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+			s.Client().HTTP(sidebyside.ServiceAuthority, false), s.Client().HTTP(sidebyside.ServiceAuthority, true),
 		}
 		for i, c := range cases {
 			for _, request := range c.Requests {
@@ -137,8 +137,8 @@ func TestSameAsEnvoy(t *testing.T) {
 					if c.Filter["observability_mode"] == true {
 						p.awaitStream()
 					}
-					o["shown"] = s.Normalize(p.transcript())
-					outcomes = append(outcomes, sidebyside.Outcome{
+					o["shown"] = s.MaskNetworkPrefix(p.transcript())
+					outcomes = append(outcomes, sidebyside.RequestOutcome{
 						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
 					})
 				}

@@ -25,11 +25,11 @@ import (
 // else lets the message continue unchanged.
 type extProcServer struct {
 	servicev3.UnimplementedExternalProcessorServer
-	mu            sync.Mutex
-	responses     map[string]any // keyed by phase, such as request_headers
-	received      []string
-	openStreams   sync.WaitGroup
-	streamStarted chan struct{} // receives a value when a stream starts
+	mu               sync.Mutex
+	responses        map[string]any // keyed by phase, such as request_headers
+	receivedMessages []string
+	openStreams      sync.WaitGroup
+	streamStarted    chan struct{} // receives a value when a stream starts
 }
 
 // startCase sets the server's responses for the next request and clears its
@@ -37,7 +37,7 @@ type extProcServer struct {
 func (p *extProcServer) startCase(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.responses, p.received, p.streamStarted = scripted, nil, make(chan struct{}, 1)
+	p.responses, p.receivedMessages, p.streamStarted = scripted, nil, make(chan struct{}, 1)
 }
 
 // awaitStream waits until a stream has started since the last call to
@@ -56,7 +56,7 @@ func (p *extProcServer) transcript() string {
 	p.openStreams.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return strings.Join(p.received, "\n")
+	return strings.Join(p.receivedMessages, "\n")
 }
 
 // Process implements the external processing service. It records each message
@@ -79,10 +79,10 @@ func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) err
 		phase, text, end := describeRequest(q)
 		p.mu.Lock()
 		// Merge chunks, whose boundaries vary.
-		if last := len(p.received) - 1; last >= 0 && strings.HasPrefix(p.received[last], phase+" ") {
-			p.received[last] += text
+		if last := len(p.receivedMessages) - 1; last >= 0 && strings.HasPrefix(p.receivedMessages[last], phase+" ") {
+			p.receivedMessages[last] += text
 		} else {
-			p.received = append(p.received, phase+" "+text)
+			p.receivedMessages = append(p.receivedMessages, phase+" "+text)
 		}
 		scripted := p.responses[phase]
 		p.mu.Unlock()

@@ -34,7 +34,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A shopService is the gRPC test service, together with its serialized
 // descriptor set.
@@ -141,7 +141,7 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *shopService) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
-	(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
+	(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
 }
 
 func TestSameAsEnvoy(t *testing.T) {
@@ -150,44 +150,44 @@ func TestSameAsEnvoy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	options := map[string]object{
+	options := map[string]jsonObject{
 		"plain": {},
 		"options": {
 			"auto_mapping": true, "ignore_unknown_query_parameters": true,
-			"print_options": object{
+			"print_options": jsonObject{
 				"always_print_primitive_fields": true, "preserve_proto_field_names": true,
 				"stream_newline_delimited": true,
 			},
 		},
-		"converted": {"convert_grpc_status": true, "print_options": object{"stream_sse_style_delimited": true}},
+		"converted": {"convert_grpc_status": true, "print_options": jsonObject{"stream_sse_style_delimited": true}},
 	}
 	names := slices.Sorted(maps.Keys(options))
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Serve: s.serve, Port: testmesh.HTTP2,
-				Edit: func(_ *sidebyside.Side, r *testmesh.Resources) {
+				ServeTunnel: s.serve, PortProtocol: testmesh.HTTP2,
+				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) {
 					hcm := sidebyside.ConnectionManager(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-						return f.(object)["name"] == "envoy.filters.http.rbac"
+						return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 					})
-					config := object{
+					config := jsonObject{
 						"@type":                "type.googleapis.com/envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
 						"proto_descriptor_bin": base64.StdEncoding.EncodeToString(s.descriptorSet),
 						"services":             []any{"shop.Cart"},
 					}
 					maps.Copy(config, options[name])
 					hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
-						any(object{"name": "transcoder", "typed_config": config}))
+						any(jsonObject{"name": "transcoder", "typed_config": config}))
 				},
 			})
-			got := map[*sidebyside.Side][]sidebyside.Outcome{}
-			lab.Each(func(side *sidebyside.Side) {
-				client := side.Client().HTTP(sidebyside.Authority, false)
+			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.Side) {
+				client := side.Client().HTTP(sidebyside.ServiceAuthority, false)
 				for line := range strings.Lines(string(text)) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
-					got[side] = append(got[side], sidebyside.Outcome{
+					got[side] = append(got[side], sidebyside.RequestOutcome{
 						Case: strings.TrimSpace(line), Request: name,
 						Values: sendRequest(t, client, method, path, body),
 					})

@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
 // enabled only on the case's routes, and the requests to send to those routes.
@@ -35,10 +35,10 @@ type object = map[string]any
 // token's claims may set, "admin" matches tokens with that role, and "plain"
 // matches all other requests.
 type filterCase struct {
-	Name   string `json:"name"`
-	Filter object `json:"filter"`
+	Name   string     `json:"name"`
+	Filter jsonObject `json:"filter"`
 	// Route is the filter's per-route configuration.
-	Route object `json:"route"`
+	Route jsonObject `json:"route"`
 	// Requests have the form "METHOD /path | header: value | ...", where
 	// ${NAME} is replaced with the named token. Each request is sent twice over
 	// HTTP/1.1 and twice over HTTP/2, to also cover tokens that the proxy has
@@ -62,49 +62,49 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
 	hcm := sidebyside.ConnectionManager(r)
-	hcm["access_log"] = []any{object{"name": "log", "typed_config": object{
+	hcm["access_log"] = []any{jsonObject{"name": "log", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
-		"log_format": object{
-			"text_format_source": object{
+		"log_format": jsonObject{
+			"text_format_source": jsonObject{
 				"inline_string": "%REQ(X-REQUEST-ID)%\t%RESPONSE_CODE_DETAILS%\t%RESPONSE_FLAGS%\t%DYNAMIC_METADATA(envoy.filters.http.jwt_authn)%\n",
 			},
 		},
 	}}}
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
-	rc := hcm["route_config"].(object)
-	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	rc := hcm["route_config"].(jsonObject)
+	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var added, hosts []any
 	for i, c := range cases {
-		config := object{"@type": jwtAuthnTypePrefix + "JwtAuthentication"}
+		config := jsonObject{"@type": jwtAuthnTypePrefix + "JwtAuthentication"}
 		maps.Copy(config, c.Filter)
-		added = append(added, object{"name": filterName(i), "typed_config": config})
-		perRoute := object{}
+		added = append(added, jsonObject{"name": filterName(i), "typed_config": config})
+		perRoute := jsonObject{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": jwtAuthnTypePrefix + "PerRouteConfig", "disabled": true}
+				perRoute[filterName(k)] = jsonObject{"@type": jwtAuthnTypePrefix + "PerRouteConfig", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			routeConfig := object{"@type": jwtAuthnTypePrefix + "PerRouteConfig"}
+			routeConfig := jsonObject{"@type": jwtAuthnTypePrefix + "PerRouteConfig"}
 			maps.Copy(routeConfig, c.Route)
 			perRoute[filterName(i)] = routeConfig
 		}
-		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod},
+		route := func(name string, match jsonObject) jsonObject {
+			return jsonObject{"name": name, "match": match, "route": jsonObject{"cluster": pod},
 				"typed_per_filter_config": perRoute,
-				"request_headers_to_add":  []any{object{"header": object{"key": "x-route", "value": name}}}}
+				"request_headers_to_add":  []any{jsonObject{"header": jsonObject{"key": "x-route", "value": name}}}}
 		}
-		admin := object{"filter": "envoy.filters.http.jwt_authn",
-			"path":  []any{object{"key": "payload"}, object{"key": "role"}},
-			"value": object{"string_match": object{"exact": "admin"}}}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
-			route("forged", object{
-				"prefix": "/", "headers": []any{object{"name": "x-sub", "string_match": object{"exact": "forged"}}},
+		admin := jsonObject{"filter": "envoy.filters.http.jwt_authn",
+			"path":  []any{jsonObject{"key": "payload"}, jsonObject{"key": "role"}},
+			"value": jsonObject{"string_match": jsonObject{"exact": "admin"}}}
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+			route("forged", jsonObject{
+				"prefix": "/", "headers": []any{jsonObject{"name": "x-sub", "string_match": jsonObject{"exact": "forged"}}},
 			}),
-			route("admin", object{"prefix": "/", "dynamic_metadata": []any{admin}}),
-			route("plain", object{"prefix": "/"})}})
+			route("admin", jsonObject{"prefix": "/", "dynamic_metadata": []any{admin}}),
+			route("plain", jsonObject{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
@@ -169,7 +169,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 // addLoggedValues adds each request's details, flags and metadata from the
 // access log at path to outcomes. It waits for the log to be complete, because
 // Envoy flushes it only every ten seconds.
-func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
+func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		text, err := os.ReadFile(path) // the path is chosen by the test
@@ -208,13 +208,13 @@ func TestSameAsEnvoy(t *testing.T) {
 		tokens[name] = issuer.issue(t, k)
 	}
 	for i := range f.Cases {
-		issuer.expandAll(t, f.Cases[i].Filter)
+		issuer.expandNestedPlaceholders(t, f.Cases[i].Filter)
 	}
 	servers := map[string]*jwksServer{}
 	logOf := func(s *sidebyside.Side) string { return filepath.Join(s.Dir, "access.log") }
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: serveEcho,
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: serveEcho,
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if servers[s.Name] == nil {
 				servers[s.Name] = &jwksServer{
 					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequests: map[string]string{},
@@ -225,21 +225,21 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
-	lab.Each(func(s *sidebyside.Side) {
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.Side) {
 		clients := []*http.Client{
-			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+			s.Client().HTTP(sidebyside.ServiceAuthority, false), s.Client().HTTP(sidebyside.ServiceAuthority, true),
 		}
-		byID := map[string]sidebyside.Outcome{}
+		byID := map[string]sidebyside.RequestOutcome{}
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
 				for v := range 4 {
 					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-					values, err := sendRequest(clients[v%2], caseHost(i), issuer.expand(t, request, tokens), id)
+					values, err := sendRequest(clients[v%2], caseHost(i), issuer.expandPlaceholders(t, request, tokens), id)
 					if err != nil {
 						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 					}
-					o := sidebyside.Outcome{
+					o := sidebyside.RequestOutcome{
 						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), Values: values,
 					}
 					byID[id] = o
@@ -251,7 +251,7 @@ func TestSameAsEnvoy(t *testing.T) {
 		server := servers[s.Name]
 		server.mu.Lock()
 		defer server.mu.Unlock()
-		got[s] = append(got[s], sidebyside.Outcome{
+		got[s] = append(got[s], sidebyside.RequestOutcome{
 			Case: "keys", Request: "what servers of keys are asked", Values: server.firstRequests,
 		})
 	})

@@ -37,7 +37,7 @@ type tokenSpec struct {
 	DeclaredAlg string `json:"says"`
 	// Sections, if set, are encoded and joined to form the token, and the other
 	// fields are ignored. Such a token has no valid signature.
-	Sections []string `json:"sections"`
+	RawSegments []string `json:"sections"`
 }
 
 // A tokenIssuer maps each signing algorithm to a private key.
@@ -86,15 +86,15 @@ func (i tokenIssuer) jwks(t *testing.T, names string) string {
 
 func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 	t.Helper()
-	if k.Sections != nil {
+	if k.RawSegments != nil {
 		var out []string
-		for _, s := range k.Sections {
+		for _, s := range k.RawSegments {
 			out = append(out, base64.RawURLEncoding.EncodeToString([]byte(s)))
 		}
 		return strings.Join(out, ".")
 	}
 	if k.DeclaredAlg != "" {
-		return i.issueMislabeled(t, k)
+		return i.issueWithWrongAlg(t, k)
 	}
 	o := (&jose.SignerOptions{}).WithHeader("kid", k.Alg)
 	for name, value := range k.Header {
@@ -121,7 +121,7 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 
 // issueMislabeled returns a token whose header declares a different algorithm
 // than the one used to sign it.
-func (i tokenIssuer) issueMislabeled(t *testing.T, k tokenSpec) string {
+func (i tokenIssuer) issueWithWrongAlg(t *testing.T, k tokenSpec) string {
 	t.Helper()
 	encode := base64.RawURLEncoding.EncodeToString
 	text := encode([]byte(`{"alg":"`+k.DeclaredAlg+`"}`)) + "." + encode([]byte(k.Claims))
@@ -140,7 +140,7 @@ var placeholderPattern = regexp.MustCompile(`\$\{[^}]+\}`)
 
 // expand replaces each ${NAME} in text with the named token, and each ${keys
 // ALG...} with a JWKS.
-func (i tokenIssuer) expand(t *testing.T, text string, tokens map[string]string) string {
+func (i tokenIssuer) expandPlaceholders(t *testing.T, text string, tokens map[string]string) string {
 	return placeholderPattern.ReplaceAllStringFunc(text, func(s string) string {
 		s = s[2 : len(s)-1]
 		if names, ok := strings.CutPrefix(s, "keys "); ok {
@@ -154,17 +154,17 @@ func (i tokenIssuer) expand(t *testing.T, text string, tokens map[string]string)
 }
 
 // expandAll applies [tokenIssuer.expand] to every string nested in v.
-func (i tokenIssuer) expandAll(t *testing.T, v any) any {
+func (i tokenIssuer) expandNestedPlaceholders(t *testing.T, v any) any {
 	switch v := v.(type) {
 	case string:
-		return i.expand(t, v, nil)
+		return i.expandPlaceholders(t, v, nil)
 	case []any:
 		for k := range v {
-			v[k] = i.expandAll(t, v[k])
+			v[k] = i.expandNestedPlaceholders(t, v[k])
 		}
-	case object:
+	case jsonObject:
 		for k := range v {
-			v[k] = i.expandAll(t, v[k])
+			v[k] = i.expandNestedPlaceholders(t, v[k])
 		}
 	}
 	return v

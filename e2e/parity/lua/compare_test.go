@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A scriptCase is an entry of testdata/scripts.yaml. Its default request is GET
 // /.
@@ -40,26 +40,26 @@ func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
-	rc := hcm["route_config"].(object)
-	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	rc := hcm["route_config"].(jsonObject)
+	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	const lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{
-		"name": "envoy.filters.http.lua", "typed_config": object{"@type": lua},
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(jsonObject{
+		"name": "envoy.filters.http.lua", "typed_config": jsonObject{"@type": lua},
 	}))
 	var hosts []any
 	for i, c := range cases {
-		hosts = append(hosts, object{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": object{
-			"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}},
-		}, "routes": []any{object{
-			"name": "plain", "match": object{"prefix": "/"}, "route": object{"cluster": pod},
-			"metadata": object{
-				"filter_metadata": object{"envoy.filters.http.lua": object{"plan": "gold"}},
+		hosts = append(hosts, jsonObject{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": jsonObject{
+			"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"team": "blue"}},
+		}, "routes": []any{jsonObject{
+			"name": "plain", "match": jsonObject{"prefix": "/"}, "route": jsonObject{"cluster": pod},
+			"metadata": jsonObject{
+				"filter_metadata": jsonObject{"envoy.filters.http.lua": jsonObject{"plan": "gold"}},
 			},
-			"typed_per_filter_config": object{
-				"envoy.filters.http.lua": object{
-					"@type": lua + "PerRoute", "source_code": object{"inline_string": c.Script},
+			"typed_per_filter_config": jsonObject{
+				"envoy.filters.http.lua": jsonObject{
+					"@type": lua + "PerRoute", "source_code": jsonObject{"inline_string": c.Script},
 				},
 			},
 		}}})
@@ -87,7 +87,7 @@ func serveCallout(w http.ResponseWriter, r *http.Request) {
 
 // languageCases returns a case for each expression in the Lua filter's
 // testdata/language.txt.
-func languageCases(t *testing.T) (cases []scriptCase) {
+func luaExpressionCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
 		text, err := os.ReadFile("../../../waypoint/filters/lua/testdata/" + name)
@@ -110,20 +110,20 @@ func languageCases(t *testing.T) (cases []scriptCase) {
 func TestSameAsEnvoy(t *testing.T) {
 	var cases []scriptCase
 	sidebyside.ReadYAML(t, "testdata/scripts.yaml", &cases)
-	cases = append(cases, languageCases(t)...)
+	cases = append(cases, luaExpressionCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: sidebyside.Echo,
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: sidebyside.Echo,
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			l := s.Listen()
 			// Returns when the listener closes.
 			go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }()
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
-	lab.Each(func(s *sidebyside.Side) {
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.Side) {
 		clients := []*http.Client{
-			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+			s.Client().HTTP(sidebyside.ServiceAuthority, false), s.Client().HTTP(sidebyside.ServiceAuthority, true),
 		}
 		for _, c := range clients {
 			c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -134,7 +134,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					got[s] = append(got[s], sidebyside.Outcome{
+					got[s] = append(got[s], sidebyside.RequestOutcome{
 						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request),
 						Values: sidebyside.SendRequest(client, caseHost(i), request),
 					})

@@ -30,17 +30,17 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A limitCase is an entry of testdata/cases.yaml. It has a route and the
 // requests to send to it.
-type limitCase struct {
+type rateLimitCase struct {
 	Name string `json:"name"`
 	// Route is merged into the route's action, and Host into its virtual host.
-	Route, Host object
+	Route, Host jsonObject
 	// Local and Global are the per-route configurations of the local and global
 	// rate limit filters.
-	Local, Global object
+	Local, Global jsonObject
 	// Each request is a path on the case's host, optionally preceded by
 	// headers, as in "x-user=joe /a?b".
 	Requests []string `json:"requests"`
@@ -49,18 +49,18 @@ type limitCase struct {
 // A caseFile is the contents of testdata/cases.yaml.
 type caseFile struct {
 	// Responses holds the rate limit service's response for each domain.
-	Responses map[string]object `json:"answers"`
-	Cases     []limitCase       `json:"cases"`
+	Responses map[string]jsonObject `json:"answers"`
+	Cases     []rateLimitCase       `json:"cases"`
 }
 
 // A rateLimitServer is the rate limit service of one side.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	responses map[string]object
+	responses map[string]jsonObject
 	mu        sync.Mutex
 	// received is keyed by request ID, which is the last entry of the last
 	// descriptor.
-	received map[string]string
+	requestsByID map[string]string
 }
 
 func (s *rateLimitServer) ShouldRateLimit(
@@ -75,7 +75,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 	}
 	s.mu.Lock()
 	// Protojson inserts random spaces.
-	s.received[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "")
+	s.requestsByID[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "")
 	s.mu.Unlock()
 	response, ok := s.responses[q.GetDomain()]
 	if !ok {
@@ -90,62 +90,62 @@ func (s *rateLimitServer) ShouldRateLimit(
 func (s *rateLimitServer) receivedRequests() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.received)
+	return maps.Clone(s.requestsByID)
 }
 
 const (
-	localFilter, globalFilter = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
-	localType, globalType     = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
+	localFilter, globalFilter                     = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
+	localRateLimitTypeURL, globalRateLimitTypeURL = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
 		"type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
 	// idHeader carries the ID that identifies a request to the rate limit
 	// service. Each case has a limit whose last action reads this header.
-	idHeader = "x-id"
+	requestIDHeader = "x-id"
 )
 
 // configureCases adds the two rate limit filters to r, and a virtual host with
 // one route for each case.
-func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
+func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
-		any(object{"name": localFilter, "typed_config": object{"@type": localType, "stat_prefix": "local"}}),
-		any(object{"name": globalFilter,
-			"typed_config": object{"@type": globalType, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
-				"rate_limit_service": object{
+		any(jsonObject{"name": localFilter, "typed_config": jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": "local"}}),
+		any(jsonObject{"name": globalFilter,
+			"typed_config": jsonObject{"@type": globalRateLimitTypeURL, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
+				"rate_limit_service": jsonObject{
 					"transport_api_version": "V3",
-					"grpc_service": object{
-						"envoy_grpc": object{"cluster_name": "limits", "authority": "limits"},
+					"grpc_service": jsonObject{
+						"envoy_grpc": jsonObject{"cluster_name": "limits", "authority": "limits"},
 					},
 				}}}))
-	rc := hcm["route_config"].(object)
-	first := rc["virtual_hosts"].([]any)[0].(object)
-	pod := first["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	rc := hcm["route_config"].(jsonObject)
+	first := rc["virtual_hosts"].([]any)[0].(jsonObject)
+	pod := first["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var hosts []any
 	for i, c := range cases {
-		action := object{"cluster": pod}
+		action := jsonObject{"cluster": pod}
 		maps.Copy(action, c.Route)
-		route := object{
-			"name": c.Name, "match": object{"prefix": "/"}, "route": action,
-			"metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}},
+		route := jsonObject{
+			"name": c.Name, "match": jsonObject{"prefix": "/"}, "route": action,
+			"metadata": jsonObject{"filter_metadata": jsonObject{"plans": jsonObject{"plan": "gold"}}},
 		}
-		perRoute := object{}
+		perRoute := jsonObject{}
 		if c.Local != nil {
-			perRoute[localFilter] = merge(object{"@type": localType, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
+			perRoute[localFilter] = mergeObjects(jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
 		}
 		if c.Global != nil {
-			perRoute[globalFilter] = merge(object{"@type": globalType + "PerRoute"}, c.Global)
+			perRoute[globalFilter] = mergeObjects(jsonObject{"@type": globalRateLimitTypeURL + "PerRoute"}, c.Global)
 		}
 		if len(perRoute) > 0 {
 			route["typed_per_filter_config"] = perRoute
 		}
 		hosts = append(hosts,
-			merge(object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
+			mergeObjects(jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
 	}
 	rc["virtual_hosts"] = hosts
 }
 
-func merge(a, b object) object { maps.Copy(a, b); return a }
+func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
 
 func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
@@ -178,7 +178,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set(idHeader, id)
+	req.Header.Set(requestIDHeader, id)
 	for _, w := range words[:len(words)-1] {
 		name, value, _ := strings.Cut(w, "=")
 		req.Header.Add(name, value)
@@ -201,10 +201,10 @@ func TestSameAsEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: serveAddedHeaders, Method: "GET",
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		ServeTunnel: serveAddedHeaders, AllowedMethod: "GET",
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if services[s.Name] == nil {
-				services[s.Name] = &rateLimitServer{responses: f.Responses, received: map[string]string{}}
+				services[s.Name] = &rateLimitServer{responses: f.Responses, requestsByID: map[string]string{}}
 			}
 			server := grpc.NewServer()
 			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
@@ -214,9 +214,9 @@ func TestSameAsEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), f.Cases)
 		},
 	})
-	got := map[*sidebyside.Side][]sidebyside.Outcome{}
-	lab.Each(func(s *sidebyside.Side) { // sequential, because limits are stateful
-		client := s.Client().HTTP(sidebyside.Authority, false)
+	got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.Side) { // sequential, because limits are stateful
+		client := s.Client().HTTP(sidebyside.ServiceAuthority, false)
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
 				id := fmt.Sprintf("id-%d-%d", i, k)
@@ -225,7 +225,7 @@ func TestSameAsEnvoy(t *testing.T) {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
 				o["id"] = id
-				got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: request, Values: o})
+				got[s] = append(got[s], sidebyside.RequestOutcome{Case: c.Name, Request: request, Values: o})
 			}
 		}
 	})

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A routingScenario is an entry of testdata/cases.yaml. It configures one HTTP
 // connection manager and lists the cases to run against it.
@@ -28,16 +28,16 @@ type routingScenario struct {
 	Name string `json:"name"`
 	// Manager and Routes hold fields to set on the connection manager and on
 	// its route configuration.
-	Manager, Routes object
+	Manager, Routes jsonObject
 	// Deny lists the paths that an authorization policy denies.
-	Deny []string `json:"deny"`
+	DeniedPaths []string `json:"deny"`
 	// Each case has a route match and requests of the form "header=value ...
 	// /path". An underscore in a header value represents a space.
 	Cases []struct {
-		Name     string   `json:"name"`
-		Match    object   `json:"match"`
-		Rewrite  string   `json:"rewrite"` // prefix_rewrite
-		Requests []string `json:"requests"`
+		Name     string     `json:"name"`
+		Match    jsonObject `json:"match"`
+		Rewrite  string     `json:"rewrite"` // prefix_rewrite
+		Requests []string   `json:"requests"`
 	} `json:"cases"`
 }
 
@@ -46,37 +46,37 @@ func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 func (s *routingScenario) configure(r *testmesh.Resources) {
 	hcm := sidebyside.ConnectionManager(r)
 	maps.Copy(hcm, s.Manager)
-	rc := hcm["route_config"].(object)
+	rc := hcm["route_config"].(jsonObject)
 	maps.Copy(rc, s.Routes)
-	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var hosts []any
 	for i, c := range s.Cases {
-		route := func(name string, match object, rewrite string) object {
-			action := object{"cluster": pod}
+		route := func(name string, match jsonObject, rewrite string) jsonObject {
+			action := jsonObject{"cluster": pod}
 			if rewrite != "" {
 				action["prefix_rewrite"] = rewrite
 			}
-			return object{"name": name, "match": match, "route": action, "request_headers_to_add": []any{
-				object{"header": object{"key": "x-route", "value": name}},
-				object{"header": object{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"}}}}
+			return jsonObject{"name": name, "match": match, "route": action, "request_headers_to_add": []any{
+				jsonObject{"header": jsonObject{"key": "x-route", "value": name}},
+				jsonObject{"header": jsonObject{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
-			route("wanted", c.Match, c.Rewrite), route("other", object{"prefix": "/"}, "")}})
+		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
+			route("wanted", c.Match, c.Rewrite), route("other", jsonObject{"prefix": "/"}, "")}})
 	}
 	rc["virtual_hosts"] = hosts
-	if len(s.Deny) == 0 {
+	if len(s.DeniedPaths) == 0 {
 		return
 	}
 	var paths []any
-	for _, p := range s.Deny {
-		paths = append(paths, object{"url_path": object{"path": object{"exact": p}}})
+	for _, p := range s.DeniedPaths {
+		paths = append(paths, jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": p}}})
 	}
 	filters := hcm["http_filters"].([]any)
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "deny", "typed_config": object{
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(jsonObject{"name": "deny", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
-		"rules": object{
+		"rules": jsonObject{
 			"action":   "DENY",
-			"policies": object{"paths": object{"permissions": paths, "principals": []any{object{"any": true}}}},
+			"policies": jsonObject{"paths": jsonObject{"permissions": paths, "principals": []any{jsonObject{"any": true}}}},
 		}}}))
 }
 
@@ -129,13 +129,13 @@ func TestSameAsEnvoy(t *testing.T) {
 	for _, s := range settings {
 		t.Run(s.Name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Serve: serveEcho,
-				Edit:  func(_ *sidebyside.Side, r *testmesh.Resources) { s.configure(r) },
+				ServeTunnel:   serveEcho,
+				EditResources: func(_ *sidebyside.Side, r *testmesh.Resources) { s.configure(r) },
 			})
-			got := map[*sidebyside.Side][]sidebyside.Outcome{}
-			lab.Each(func(side *sidebyside.Side) {
+			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.Side) {
 				clients := []*http.Client{
-					side.Client().HTTP(sidebyside.Authority, false), side.Client().HTTP(sidebyside.Authority, true),
+					side.Client().HTTP(sidebyside.ServiceAuthority, false), side.Client().HTTP(sidebyside.ServiceAuthority, true),
 				}
 				for k, c := range s.Cases {
 					for _, request := range c.Requests {
@@ -144,7 +144,7 @@ func TestSameAsEnvoy(t *testing.T) {
 							if err != nil {
 								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
 							}
-							got[side] = append(got[side], sidebyside.Outcome{
+							got[side] = append(got[side], sidebyside.RequestOutcome{
 								Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
 							})
 						}

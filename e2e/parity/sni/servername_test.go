@@ -22,7 +22,7 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
 )
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
@@ -49,7 +49,7 @@ func clientHello(name string) string {
 }
 
 // splitRecords splits a ClientHello into TLS records of n bytes each.
-func splitRecords(hello string, n int) string {
+func splitIntoTLSRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {
 		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))),
@@ -70,7 +70,7 @@ var sniCases = []struct {
 	{"in capitals", clientHello("APP.example"), "closed", "passes", false, "app.example"},
 	{"another name", clientHello("other.example"), "passes", "closed", false, "other.example"},
 	{"no name", clientHello(""), "passes", "closed", false, "-"},
-	{"records of 40 bytes", splitRecords(clientHello("app.example"), 40), "closed", "passes", false, "app.example"},
+	{"records of 40 bytes", splitIntoTLSRecords(clientHello("app.example"), 40), "closed", "passes", false, "app.example"},
 	{
 		"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes",
 		"closed", true, "app.example.",
@@ -90,9 +90,9 @@ var sniCases = []struct {
 func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
-			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP,
-				Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
-				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) {
+			lab := sidebyside.Start(t, sidebyside.Options{PortProtocol: testmesh.TCP,
+				EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
+				ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
 						_, _ = io.WriteString(c, "heard") // the client detects a failure
 						// Returning with unread data would reset the tunnel,
@@ -105,7 +105,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				if action == "ALLOW" {
 					want = c.allow
 				}
-				lab.Each(func(s *sidebyside.Side) {
+				lab.ForEachSide(func(s *sidebyside.Side) {
 					want := want
 					if c.stricter && s == lab.Waypoint {
 						want = "closed"
@@ -115,7 +115,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 					}
 				})
 			}
-			lab.Each(func(s *sidebyside.Side) {
+			lab.ForEachSide(func(s *sidebyside.Side) {
 				if s == lab.Envoy {
 					s.Stop() // Envoy flushes every 10 s and on exit
 				}
@@ -144,7 +144,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 // "passes" if the pod responded, and "closed" otherwise.
 func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string {
 	t.Helper()
-	c, err := s.Client().Tunnel(sidebyside.Authority)
+	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)
 	if err != nil { // the reset arrived before the 200 was seen
 		return "closed"
 	}
@@ -165,23 +165,23 @@ func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string 
 // configureSNIPolicy adds to r the configuration that istiod sends for a TLS
 // port with a connection.sni policy, and an access log.
 func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string) {
-	r.EachObject(func(o map[string]any) {
+	r.ForEachJSONObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:
 			o["listener_filters"] = append(o["listener_filters"].([]any),
-				object{"name": "envoy.filters.listener.tls_inspector", "typed_config": object{
+				jsonObject{"name": "envoy.filters.listener.tls_inspector", "typed_config": jsonObject{
 					"@type":                    "type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector",
 					"initial_read_buffer_size": 512}})
 		case o["@type"] == "type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC":
-			o["rules"] = object{"action": action, "policies": object{"ns[default]-policy[sni]-rule[0]": object{
-				"permissions": []any{object{"and_rules": object{"rules": []any{object{"or_rules": object{"rules": []any{
-					object{"requested_server_name": object{"exact": "app.example"}}}}}}}}},
-				"principals": []any{object{"and_ids": object{"ids": []any{object{"any": true}}}}}}}}
+			o["rules"] = jsonObject{"action": action, "policies": jsonObject{"ns[default]-policy[sni]-rule[0]": jsonObject{
+				"permissions": []any{jsonObject{"and_rules": jsonObject{"rules": []any{jsonObject{"or_rules": jsonObject{"rules": []any{
+					jsonObject{"requested_server_name": jsonObject{"exact": "app.example"}}}}}}}}},
+				"principals": []any{jsonObject{"and_ids": jsonObject{"ids": []any{jsonObject{"any": true}}}}}}}}
 		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
-			o["access_log"] = []any{object{"name": "envoy.access_loggers.file", "typed_config": object{
+			o["access_log"] = []any{jsonObject{"name": "envoy.access_loggers.file", "typed_config": jsonObject{
 				"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
 				"path":       filepath.Join(s.Dir, "log"),
-				"log_format": object{"text_format_source": object{"inline_string": "%REQUESTED_SERVER_NAME%\n"}}}}}
+				"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": "%REQUESTED_SERVER_NAME%\n"}}}}}
 		}
 	})
 }

@@ -15,9 +15,9 @@ import (
 
 // serveBackend runs the backend on a tunnel, using the HTTP version that the
 // proxy sends. The request's path selects the response.
-func (s *recorder) serveBackend(c *sidebyside.Conn) {
+func (s *trafficRecorder) serveBackend(c *sidebyside.Conn) {
 	if first, err := c.Peek(3); err == nil && string(first) == "PRI" {
-		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
+		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
 		return
 	}
 	c.ServeHTTP1(func(r *http.Request) bool {
@@ -39,7 +39,7 @@ func (s *recorder) serveBackend(c *sidebyside.Conn) {
 
 // ServeHTTP is the backend's HTTP/2 handler. Unlike the HTTP/1.1 backend, it
 // sends the gRPC status in trailers.
-func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *trafficRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.recordRequest(r)
 	if code, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
 		w.Header().Set("Content-Type", "application/grpc")

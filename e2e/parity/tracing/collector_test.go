@@ -42,7 +42,7 @@ type span struct {
 
 // startCollectors starts a side's Zipkin, OTLP/HTTP and OTLP/gRPC collectors.
 // It returns their addresses, keyed by cluster name.
-func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string]net.Addr {
+func startCollectors(t *testing.T, s *sidebyside.Side, rec *trafficRecorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()
 	mux := http.NewServeMux()
@@ -71,7 +71,7 @@ func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	})
 	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) {
-		rec.recordCheck(r.Header.Get(caseHeader), r.Header)
+		rec.recordExtAuthzCheck(r.Header.Get(caseHeader), r.Header)
 	})
 	server := &http.Server{Handler: mux} // a test server needs no timeouts
 	go func() { _ = server.Serve(web) }()
@@ -88,7 +88,7 @@ func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string
 
 type traceService struct {
 	coltracepb.UnimplementedTraceServiceServer
-	recorder *recorder
+	recorder *trafficRecorder
 }
 
 func (s *traceService) Export(
@@ -102,12 +102,12 @@ func (s *traceService) Export(
 // check request and allows the request.
 type authzServer struct {
 	authv3.UnimplementedAuthorizationServer
-	recorder *recorder
+	recorder *trafficRecorder
 }
 
 func (a *authzServer) Check(ctx context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	a.recorder.recordCheck(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
+	a.recorder.recordExtAuthzCheck(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
 	return &authv3.CheckResponse{Status: &rpcstatus.Status{}}, nil
 }
 
@@ -138,7 +138,7 @@ func (z *zipkinSpan) toSpan() *span {
 	return &span{z.TraceID, z.ID, z.ParentID, f, z.Tags}
 }
 
-func recordOTLPSpans(m *coltracepb.ExportTraceServiceRequest, rec *recorder, destination string) {
+func recordOTLPSpans(m *coltracepb.ExportTraceServiceRequest, rec *trafficRecorder, destination string) {
 	for _, r := range m.GetResourceSpans() {
 		for _, scope := range r.GetScopeSpans() {
 			for _, s := range scope.GetSpans() {

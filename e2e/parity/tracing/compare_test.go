@@ -65,8 +65,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
 	responses := map[*sidebyside.Side]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.EachParallel(func(s *sidebyside.Side) { sendAllRequests(t, s, configs, requests, responses[s]) })
-	var known *sidebyside.Differences
+	lab.ForEachSideParallel(func(s *sidebyside.Side) { sendAllRequests(t, s, configs, requests, responses[s]) })
+	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
 	for end := time.Now().Add(10 * time.Second); ; { // a delayed proxy may send its last spans late
 		awaitSpansSettled(all)
@@ -92,9 +92,9 @@ func TestTracesMatchEnvoy(t *testing.T) {
 // unexpectedDifferences returns the differences that known does not list. Each
 // consists of the request name, the key that differs, Envoy's value and
 // gowaypoint's value.
-func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*recorder,
+func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*trafficRecorder,
 	responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
-	known *sidebyside.Differences,
+	known *sidebyside.ExpectedDifferences,
 ) (found [][4]string) {
 	for _, c := range configs {
 		for _, r := range requests {
@@ -110,7 +110,7 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*record
 				span := regexp.MustCompile(`^span (\d+ )?`).FindString(key)
 				return span != "" && other[span+"kind"] == "" && v[span+"kind"] != ""
 			}
-			for _, key := range slices.Sorted(maps.Keys(union(envoyValues, waypointValues))) {
+			for _, key := range slices.Sorted(maps.Keys(mergeStringMaps(envoyValues, waypointValues))) {
 				if onlyIn(envoyValues, waypointValues, key) || onlyIn(waypointValues, envoyValues, key) {
 					continue
 				}
@@ -185,7 +185,7 @@ func sendAllRequests(
 // normalized values keyed by description. It includes the headers that the
 // backend and the client received, and the spans.
 func observedValues(
-	s *sidebyside.Side, all *recorder, name string, r *requestCase, response http.Header,
+	s *sidebyside.Side, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -196,7 +196,7 @@ func observedValues(
 	for h, v := range all.requests[name+mirroredSuffix] {
 		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
-	for h, v := range all.checkHeaders[name] {
+	for h, v := range all.extAuthzHeaders[name] {
 		out["to the authorizer "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
 	for h, v := range response {
@@ -228,7 +228,7 @@ func observedValues(
 	}
 	ids := idPlaceholders(out, given)
 	for k, v := range out {
-		out[k] = s.Normalize(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+		out[k] = s.MaskNetworkPrefix(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(given, id) {
 				return id
 			}
@@ -273,7 +273,7 @@ func idPlaceholders(values map[string]string, given string) *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-func union(a, b map[string]string) map[string]string {
+func mergeStringMaps(a, b map[string]string) map[string]string {
 	all := maps.Clone(a)
 	maps.Copy(all, b)
 	return all

@@ -28,20 +28,20 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // A tracingConfig is one tracing configuration under test. Each gets a separate
 // service, so that all of them can share the two proxies.
 type tracingConfig struct {
 	name    string
-	tracing object
+	tracing jsonObject
 	// requestID is the configuration of request_id_extension. If it is nil,
 	// istiod's default is used.
-	requestID object
+	requestIDExtension jsonObject
 	// filters are inserted before the existing HTTP filters.
 	filters []any
 	// hcm holds fields that override those of the HttpConnectionManager.
-	hcm object
+	hcmOverrides jsonObject
 	// http2 makes the clients and the backend use HTTP/2.
 	http2 bool
 }
@@ -53,12 +53,12 @@ func readConfigs(t *testing.T) []tracingConfig {
 	text, err := os.ReadFile("testdata/configs.json")
 	testutil.NoError(t, err)
 	var all map[string]struct {
-		Why       string `json:"why"`
-		Tracing   object `json:"tracing"`
-		RequestID object `json:"request_id"`
-		Filters   []any  `json:"filters"`
-		HCM       object `json:"hcm"`
-		HTTP2     bool   `json:"http2"`
+		Why       string     `json:"why"`
+		Tracing   jsonObject `json:"tracing"`
+		RequestID jsonObject `json:"request_id"`
+		Filters   []any      `json:"filters"`
+		HCM       jsonObject `json:"hcm"`
+		HTTP2     bool       `json:"http2"`
 	}
 	testutil.NoError(t, json.Unmarshal(text, &all))
 	var list []tracingConfig
@@ -84,10 +84,10 @@ const (
 )
 
 // withHTTP2 configures cluster to use HTTP/2 and returns it.
-func withHTTP2(cluster object) object {
+func withHTTP2(cluster jsonObject) jsonObject {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-	cluster["typed_extension_protocol_options"] = object{options: object{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}}}}
+	cluster["typed_extension_protocol_options"] = jsonObject{options: jsonObject{
+		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}
 	return cluster
 }
 
@@ -102,22 +102,22 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 		ranges := nestedObject(l, "filter_chain_matcher", "matcher_tree", "custom_match", "typed_config")
 		match := ranges["range_matchers"].([]any)
 		for i, c := range list {
-			chain := deepCopy(chains[0].(object))
+			chain := deepCopy(chains[0].(jsonObject))
 			chain["name"] = c.name
-			hcm := nestedObject(chain["filters"].([]any)[0].(object), "typed_config")
+			hcm := nestedObject(chain["filters"].([]any)[0].(jsonObject), "typed_config")
 			hcm["tracing"] = c.tracing
-			if c.requestID != nil {
-				nestedObject(hcm, "request_id_extension")["typed_config"] = c.requestID
+			if c.requestIDExtension != nil {
+				nestedObject(hcm, "request_id_extension")["typed_config"] = c.requestIDExtension
 			}
-			maps.Copy(hcm, c.hcm)
+			maps.Copy(hcm, c.hcmOverrides)
 			if c.http2 {
-				host := nestedObject(hcm, "route_config")["virtual_hosts"].([]any)[0].(object)
-				nestedObject(host["routes"].([]any)[0].(object), "route")["cluster"] = http2Cluster
+				host := nestedObject(hcm, "route_config")["virtual_hosts"].([]any)[0].(jsonObject)
+				nestedObject(host["routes"].([]any)[0].(jsonObject), "route")["cluster"] = http2Cluster
 			}
 			hcm["http_filters"] = append(slices.Clone(c.filters), hcm["http_filters"].([]any)...)
 			chains = append(chains, chain)
-			m := deepCopy(match[0].(object))
-			address := nestedObject(m["ranges"].([]any)[0].(object))
+			m := deepCopy(match[0].(jsonObject))
+			address := nestedObject(m["ranges"].([]any)[0].(jsonObject))
 			address["address_prefix"], _, _ = strings.Cut(serviceAuthority(i), ":")
 			action := nestedObject(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
 			action["name"], nestedObject(action, "typed_config")["value"] = c.name, c.name
@@ -133,22 +133,22 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 		}
 	}
 	for _, c := range r.Clusters { // metadata of every type, for custom tags
-		metadata, _ := c["metadata"].(object)
-		if all, ok := metadata["filter_metadata"].(object); ok {
-			all["test"] = object{"whole": 1234567, "number": 0.1, "large": 1e21, "small": 1.5e-7, "yes": true,
+		metadata, _ := c["metadata"].(jsonObject)
+		if all, ok := metadata["filter_metadata"].(jsonObject); ok {
+			all["test"] = jsonObject{"whole": 1234567, "number": 0.1, "large": 1e21, "small": 1.5e-7, "yes": true,
 				"empty": "", "null": nil,
-				"list": []any{"a", 1, true, nil, "<&>"}, "object": object{"a": object{"c": 2.5}}}
+				"list": []any{"a", 1, true, nil, "<&>"}, "object": jsonObject{"a": jsonObject{"c": 2.5}}}
 		}
 	}
 	for name, addr := range collectors {
 		tcp := addr.(*net.TCPAddr)
-		cluster := object{
+		cluster := jsonObject{
 			"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
 			"connect_timeout": "5s",
-			"load_assignment": object{"cluster_name": name,
-				"endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
-					"address": object{
-						"socket_address": object{"address": tcp.IP.String(), "port_value": tcp.Port},
+			"load_assignment": jsonObject{"cluster_name": name,
+				"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+					"address": jsonObject{
+						"socket_address": jsonObject{"address": tcp.IP.String(), "port_value": tcp.Port},
 					}}}}}}},
 		}
 		if name == otlpGRPCCluster {
@@ -158,19 +158,19 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 	}
 }
 
-func nestedObject(o object, path ...string) object {
+func nestedObject(o jsonObject, path ...string) jsonObject {
 	for _, p := range path {
-		o = o[p].(object)
+		o = o[p].(jsonObject)
 	}
 	return o
 }
 
-func deepCopy(o object) object {
+func deepCopy(o jsonObject) jsonObject {
 	b, err := json.Marshal(o)
 	if err != nil {
 		panic(err) // the value was decoded from JSON
 	}
-	var c object
+	var c jsonObject
 	if err := json.Unmarshal(b, &c); err != nil {
 		panic(err)
 	}
@@ -186,15 +186,15 @@ const mirroredSuffix = " mirrored"
 
 // A recorder stores the requests and spans that one side's backend,
 // authorization service and collectors received.
-type recorder struct {
-	mu            sync.Mutex
-	requests      map[string]http.Header
-	requestCounts map[string]int
-	checkHeaders  map[string]http.Header
-	spans         map[string][]*span
+type trafficRecorder struct {
+	mu              sync.Mutex
+	requests        map[string]http.Header
+	requestCounts   map[string]int
+	extAuthzHeaders map[string]http.Header
+	spans           map[string][]*span
 }
 
-func (s *recorder) recordRequest(r *http.Request) {
+func (s *trafficRecorder) recordRequest(r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := r.Header.Get(caseHeader)
@@ -207,13 +207,13 @@ func (s *recorder) recordRequest(r *http.Request) {
 
 // recordCheck stores the headers h that the authorization service received for
 // the named request.
-func (s *recorder) recordCheck(name string, h http.Header) {
+func (s *trafficRecorder) recordExtAuthzCheck(name string, h http.Header) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.checkHeaders[name] = h
+	s.extAuthzHeaders[name] = h
 }
 
-func (s *recorder) recordSpan(n *span) {
+func (s *trafficRecorder) recordSpan(n *span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := n.tags["case"]
@@ -221,7 +221,7 @@ func (s *recorder) recordSpan(n *span) {
 }
 
 // spanCount returns the number of spans received so far.
-func (s *recorder) spanCount() (n int) {
+func (s *trafficRecorder) spanCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, list := range s.spans {
@@ -232,16 +232,16 @@ func (s *recorder) spanCount() (n int) {
 
 // startLab starts both proxies with their collectors and backends. It returns
 // the lab and each side's recorder.
-func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.Side]*recorder) {
+func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.Side]*trafficRecorder) {
 	t.Helper()
-	all := map[*sidebyside.Side]*recorder{}
+	all := map[*sidebyside.Side]*trafficRecorder{}
 	var mu sync.Mutex
-	recorderFor := func(s *sidebyside.Side) *recorder {
+	recorderFor := func(s *sidebyside.Side) *trafficRecorder {
 		mu.Lock()
 		defer mu.Unlock()
 		if all[s] == nil {
-			all[s] = &recorder{
-				requests: map[string]http.Header{}, checkHeaders: map[string]http.Header{},
+			all[s] = &trafficRecorder{
+				requests: map[string]http.Header{}, extAuthzHeaders: map[string]http.Header{},
 				requestCounts: map[string]int{}, spans: map[string][]*span{},
 			}
 		}
@@ -252,19 +252,19 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES",
 		"team=blue, tier = gold ,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine")
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Runtime: object{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
+		EnvoyRuntime: jsonObject{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
 			"tracing.opentelemetry.flush_interval_ms": 200, "tracing.opentelemetry.min_flush_spans": 20},
-		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 			addServices(r, list, startCollectors(t, s, recorderFor(s)))
 		},
-		Serve: func(s *sidebyside.Side, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
+		ServeTunnel: func(s *sidebyside.Side, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
 	})
 	return lab, all
 }
 
 // awaitSpansSettled waits until no new span has arrived for 1.5 seconds. Both
 // proxies flush their spans at least once a second.
-func awaitSpansSettled(all map[*sidebyside.Side]*recorder) {
+func awaitSpansSettled(all map[*sidebyside.Side]*trafficRecorder) {
 	count := func() (n int) {
 		for _, s := range all {
 			n += s.spanCount()

@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
 
@@ -43,15 +43,15 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 		sidebyside.StaticCluster("health", health, true))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "plugin", "typed_config": object{
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(jsonObject{"name": "plugin", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
-		"config": object{
+		"config": jsonObject{
 			"name": "plugin", "failure_policy": "FAIL_RELOAD",
-			"configuration": object{"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello"},
-			"vm_config": object{
-				"runtime": "envoy.wasm.runtime.v8", "code": object{"local": object{"filename": module}},
+			"configuration": jsonObject{"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello"},
+			"vm_config": jsonObject{
+				"runtime": "envoy.wasm.runtime.v8", "code": jsonObject{"local": jsonObject{"filename": module}},
 			},
 		},
 	}}))
@@ -94,8 +94,8 @@ func TestSameAsEnvoy(t *testing.T) {
 				module = buildGoPlugin(t)
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Serve: sidebyside.Echo,
-				Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+				ServeTunnel: sidebyside.Echo,
+				EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
 					l := s.Listen()
 					go func() {
 						_ = http.Serve(l, http.HandlerFunc(serveCallout))
@@ -108,14 +108,14 @@ func TestSameAsEnvoy(t *testing.T) {
 					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
 				},
 			})
-			got := map[*sidebyside.Side][]sidebyside.Outcome{}
-			lab.Each(func(s *sidebyside.Side) {
+			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.Side) {
 				for v, http2 := range []bool{false, true} {
-					client := s.Client().HTTP(sidebyside.Authority, http2)
+					client := s.Client().HTTP(sidebyside.ServiceAuthority, http2)
 					for _, r := range requests[language] {
-						got[s] = append(got[s], sidebyside.Outcome{
+						got[s] = append(got[s], sidebyside.RequestOutcome{
 							Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
-							Values: sidebyside.SendRequest(client, sidebyside.Authority, r),
+							Values: sidebyside.SendRequest(client, sidebyside.ServiceAuthority, r),
 						})
 					}
 				}

@@ -15,12 +15,12 @@ import (
 )
 
 // logFlags holds the flags that describe the format of access logs.
-type logFlags struct {
+type accessLogFlags struct {
 	format string
 	fields map[string]string
 }
 
-func (l *logFlags) register(c *cobra.Command) {
+func (l *accessLogFlags) register(c *cobra.Command) {
 	c.Flags().StringVar(&l.format, "format", "", "format string of a text log, as in MeshConfig's accessLogFormat "+
 		"(default: Istio's default format)")
 	c.Flags().StringToStringVar(&l.fields, "field", nil, "key of a field in a JSON log, such as host=my_authority; "+
@@ -29,10 +29,10 @@ func (l *logFlags) register(c *cobra.Command) {
 
 // readLogs parses the access logs in files and calls handle for each entry. It
 // returns an error if the logs contain no entries.
-func (l *logFlags) readLogs(
-	c *cobra.Command, files []string, handle func(*traffic.Entry) error,
-) (*traffic.Stats, error) {
-	r, err := traffic.NewReader(traffic.Options{Format: l.format, Fields: l.fields})
+func (l *accessLogFlags) readLogs(
+	c *cobra.Command, files []string, handle func(*traffic.LogEntry) error,
+) (*traffic.ReadStats, error) {
+	r, err := traffic.NewLogReader(traffic.LogReaderOptions{Format: l.format, JSONFieldKeys: l.fields})
 	if err != nil {
 		return nil, err
 	}
@@ -41,14 +41,14 @@ func (l *logFlags) readLogs(
 			return nil, err
 		}
 	}
-	if r.Stats.Entries == 0 {
+	if r.Stats.EntryCount == 0 {
 		return nil, noEntriesError(&r.Stats)
 	}
 	return &r.Stats, nil
 }
 
-func (l *logFlags) readLogFile(
-	c *cobra.Command, r *traffic.Reader, file string, handle func(*traffic.Entry) error,
+func (l *accessLogFlags) readLogFile(
+	c *cobra.Command, r *traffic.LogReader, file string, handle func(*traffic.LogEntry) error,
 ) error {
 	name, log := "standard input", c.InOrStdin()
 	if file != "-" {
@@ -60,7 +60,7 @@ func (l *logFlags) readLogFile(
 		name, log = file, io.Reader(f)
 	}
 	var firstErr error
-	err := r.Read(name, log, func(e *traffic.Entry) {
+	err := r.Read(name, log, func(e *traffic.LogEntry) {
 		if firstErr == nil {
 			firstErr = handle(e)
 		}
@@ -68,14 +68,14 @@ func (l *logFlags) readLogFile(
 	return errors.Join(firstErr, err)
 }
 
-func noEntriesError(s *traffic.Stats) error {
-	if s.Lines == 0 && len(s.Windows) > 0 {
+func noEntriesError(s *traffic.ReadStats) error {
+	if s.LineCount == 0 && len(s.Windows) > 0 {
 		return errors.New("no calls were observed")
 	}
-	if s.Lines == 0 {
+	if s.LineCount == 0 {
 		return errors.New("the log is empty")
 	}
-	text := fmt.Sprintf("none of the %d lines could be parsed as an access log entry", s.Lines)
+	text := fmt.Sprintf("none of the %d lines could be parsed as an access log entry", s.LineCount)
 	for _, x := range s.UnparsedExamples {
 		text += fmt.Sprintf("\n  %s:%d: %s", x.File, x.Line, strconv.Quote(x.Text))
 	}
@@ -85,7 +85,7 @@ func noEntriesError(s *traffic.Stats) error {
 
 // writeLogWarnings writes notes to w about how the access logs were
 // interpreted, and warnings about the parts that could not be read.
-func writeLogWarnings(w io.Writer, s *traffic.Stats) {
+func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 	if len(s.JSONFieldNames) > 0 {
 		fmt.Fprintf(w, "note: in the log, %s\n", strings.Join(s.JSONFieldNames, ", "))
 	}
@@ -97,7 +97,7 @@ func writeLogWarnings(w io.Writer, s *traffic.Stats) {
 		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n", s.ProxyLogLines)
 	}
 	if s.UnparsedLines > 0 {
-		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.UnparsedLines, s.Lines)
+		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.UnparsedLines, s.LineCount)
 		for _, x := range s.UnparsedExamples {
 			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
 		}

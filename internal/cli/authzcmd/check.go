@@ -50,13 +50,13 @@ the input is not enough to decide.`,
 			if len(versions) > 1 {
 				return q.checkVariants(cmd, versions)
 			}
-			q.set = versions[0].Set
+			q.manifests = versions[0].Set
 			r, all, err := q.evaluate(cmd)
 			if err != nil {
 				return err
 			}
 			r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
-			return r.printAndExit(cmd, q.output, writeCheck)
+			return r.printAndExit(cmd, q.outputFormat, writeCheckResult)
 		},
 	}
 	q.register(c)
@@ -67,12 +67,12 @@ the input is not enough to decide.`,
 // environment) of the input. It prints a single result if all variants agree,
 // and one result per variant otherwise. The exit code is that of the variants
 // if they all have the same one, and exitError otherwise.
-func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant) error {
+func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.InputVariant) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
 	for i, v := range versions {
 		variantRun := *q
-		variantRun.set = v.Set
+		variantRun.manifests = v.Set
 		r, all, err := variantRun.evaluate(cmd)
 		if errs[i] = err; err != nil {
 			outcomes[err.Error()] = true
@@ -88,9 +88,9 @@ func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant
 		}
 		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d overlays or environments, and "+
 			"the decision is the same for all of them", len(versions)))
-		return results[0].printAndExit(cmd, q.output, writeCheck)
+		return results[0].printAndExit(cmd, q.outputFormat, writeCheckResult)
 	}
-	if q.output == "json" {
+	if q.outputFormat == "json" {
 		return errors.New("the decision differs between the input's overlays or environments; -o json requires you " +
 			"to choose one with --variant")
 	}
@@ -103,7 +103,7 @@ func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant
 			continue
 		}
 		var exitErr exitStatus
-		switch err := results[i].printAndExit(cmd, q.output, writeCheck); {
+		switch err := results[i].printAndExit(cmd, q.outputFormat, writeCheckResult); {
 		case errors.As(err, &exitErr):
 			codes[exitErr.ExitCode()] = true
 		case err != nil:
@@ -134,13 +134,13 @@ func encodeJSON(w io.Writer, v any) error {
 // printAndExit prints r in the given output format, using the function text for
 // the text format. It returns nil for ALLOW, and otherwise an error that
 // carries the exit code.
-func (r *checkResult) printAndExit(cmd *cobra.Command, output string, text func(io.Writer, *checkResult)) error {
+func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText func(io.Writer, *checkResult)) error {
 	if output == "json" {
 		if err := writeJSON(cmd, r); err != nil {
 			return err
 		}
 	} else {
-		text(cmd.OutOrStdout(), r)
+		writeText(cmd.OutOrStdout(), r)
 		r.SkippedInput.writeIncompleteNotice(cmd.OutOrStdout(), "")
 		for _, w := range r.Warnings {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
@@ -160,20 +160,20 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, text func(
 
 // writeCheck writes the short text output of "waypoint authz check": the
 // decision and its reason.
-func writeCheck(w io.Writer, r *checkResult) {
+func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	writeSecondaryDecisions(w, r)
 	writeClosestRule(w, "  ", r.ClosestRule)
 	if r.Decision == decisionDepends {
-		writePossibilities(w, r)
+		writePossibleDecisions(w, r)
 	}
 }
 
 // writePossibilities writes the condition and the decision of each possible
 // outcome of a DEPENDS result.
-func writePossibilities(w io.Writer, r *checkResult) {
-	for i := range r.Possibilities {
-		p := &r.Possibilities[i]
+func writePossibleDecisions(w io.Writer, r *checkResult) {
+	for i := range r.PossibleDecisions {
+		p := &r.PossibleDecisions[i]
 		fmt.Fprintf(w, "  if %s: %s: %s\n", p.Condition, p.Decision, p.Reason)
 		writeClosestRule(w, "    ", p.ClosestRule)
 	}
@@ -226,7 +226,7 @@ func (r *matchReason) String() string {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {
-		return fmt.Sprintf("%s is %s, expected %s", r.Attribute, r.Got, r.Wanted)
+		return fmt.Sprintf("%s is %s, expected %s", r.Attribute, r.ActualValue, r.ExpectedValue)
 	}
 	s := "one of ("
 	for i, alternative := range r.AnyOf {

@@ -29,9 +29,9 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		args := checkFlags(file, q)
-		check, checked := runForResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
-		explain, explained := runForResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
+		args := checkArgsForQuery(file, q)
+		check, checked := runForCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
+		explain, explained := runForCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
 		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
 			fmt.Sprint(check.Policy) != fmt.Sprint(explain.Policy) {
 			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked,
@@ -66,12 +66,12 @@ func decisionFromProxies(r *checkResult) string {
 		}
 		return "ALLOW"
 	}
-	if r.Possibilities == nil {
+	if r.PossibleDecisions == nil {
 		return pathOutcome(r.Proxies)
 	}
-	out := pathOutcome(r.Possibilities[0].Proxies)
-	for i := range r.Possibilities {
-		if pathOutcome(r.Possibilities[i].Proxies) != out {
+	out := pathOutcome(r.PossibleDecisions[0].Proxies)
+	for i := range r.PossibleDecisions {
+		if pathOutcome(r.PossibleDecisions[i].Proxies) != out {
 			return decisionDepends
 		}
 	}
@@ -80,7 +80,7 @@ func decisionFromProxies(r *checkResult) string {
 
 // runForResult runs a command and returns its decoded JSON output and its exit
 // code. If the command fails with an input error, the result is the zero value.
-func runForResult(t *testing.T, args []string) (*checkResult, int) {
+func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
 	t.Helper()
 	var out bytes.Buffer
 	root := &cobra.Command{Use: "waypoint", SilenceUsage: true, SilenceErrors: true}
@@ -106,8 +106,8 @@ func runForResult(t *testing.T, args []string) (*checkResult, int) {
 
 // checkFlags returns the arguments for check or explain that evaluate q against
 // file.
-func checkFlags(file string, q meshgen.TargetedQuery) []string {
-	args := append([]string{"-f", file}, q.Args()...)
+func checkArgsForQuery(file string, q meshgen.TargetedQuery) []string {
+	args := append([]string{"-f", file}, q.CheckCommandArgs()...)
 	if q.For != "" {
 		args = append(args, "--for", q.For)
 	}

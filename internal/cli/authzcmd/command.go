@@ -71,7 +71,7 @@ func completeSharedFlags(c *cobra.Command) {
 		"method":             {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"},
 	} {
 		if c.Flags().Lookup(flag) != nil {
-			complete.Values(c, flag, values...)
+			complete.FlagValues(c, flag, values...)
 		}
 	}
 }

@@ -26,8 +26,8 @@ import (
 type convertRun struct {
 	inputFlags
 	targetFlags
-	chainName string
-	output    string
+	chainName    string
+	outputFormat string
 }
 
 func convertCommand() *cobra.Command {
@@ -59,24 +59,24 @@ the rules.`,
 	v.inputFlags.register(c)
 	v.targetFlags.register(c)
 	c.Flags().StringVar(&v.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
-	c.Flags().StringVarP(&v.output, "output", "o", "", "output format: json (default for filters) or yaml (default "+
+	c.Flags().StringVarP(&v.outputFormat, "output", "o", "", "output format: json (default for filters) or yaml (default "+
 		"for policies)")
-	complete.Values(c, "output", "json", "yaml")
+	complete.FlagValues(c, "output", "json", "yaml")
 	return c
 }
 
 func (v *convertRun) run(cmd *cobra.Command) error {
-	if v.output != "" && v.output != "json" && v.output != "yaml" {
-		return fmt.Errorf("invalid --output %q: must be json or yaml", v.output)
+	if v.outputFormat != "" && v.outputFormat != "json" && v.outputFormat != "yaml" {
+		return fmt.Errorf("invalid --output %q: must be json or yaml", v.outputFormat)
 	}
 	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadAndCheck(cmd)
+	set, err := v.loadAndCheckExcludes(cmd)
 	if err != nil {
 		return err
 	}
-	if len(set.Chains) > 0 {
+	if len(set.FilterChains) > 0 {
 		return v.printPolicies(cmd, set)
 	}
 	if v.chainName != "" {
@@ -89,12 +89,12 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	skipped := skippedInputFor(set, parseTargetFlag(v.For, v.namespace)...)
+	skipped := skippedInputFor(set, parseTargetFlag(v.TargetName, v.namespace)...)
 	for i := range out {
 		out[i].SkippedInput = skipped
 	}
 	text, err := marshalIndented(out)
-	if err == nil && v.output == "yaml" {
+	if err == nil && v.outputFormat == "yaml" {
 		text, err = yaml.JSONToYAML(text)
 	}
 	if err != nil {
@@ -129,22 +129,22 @@ type convertedChain struct {
 func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}
-	if targets := proxypath.Targets(set); v.For == "" && len(targets) > 0 {
+	if targets := proxypath.Targets(set); v.TargetName == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
 			c := v.TargetOptions
-			c.For = manifest.ObjectName(o)
+			c.TargetName = manifest.ObjectName(o)
 			choices = append(choices, c)
 		}
 	}
 	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.For == ""})
+		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.TargetName == ""})
 		if err != nil {
 			return nil, err
 		}
 		if plan.Destination.Kind != "Workload" &&
-			(v.For != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
+			(v.TargetName != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
 			one := targetFlags{TargetOptions: c}
 			target, err := one.resolveTarget(cmd, set)
 			if err != nil {

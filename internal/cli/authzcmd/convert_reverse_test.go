@@ -26,12 +26,12 @@ func TestEmptyAllowFilterIsReported(t *testing.T) {
 		"empty DENY after ALLOW": {[]*rbacv3.RBAC{allow, emptyDeny}, false},
 		"no rules":               {[]*rbacv3.RBAC{nil}, false},
 	} {
-		chain := &manifest.Chain{}
+		chain := &manifest.FilterChain{}
 		for _, rules := range c.filters {
-			chain.Filters = append(chain.Filters, manifest.Filter{Network: &networkv3.RBAC{Rules: rules}})
+			chain.Filters = append(chain.Filters, manifest.Filter{NetworkRBAC: &networkv3.RBAC{Rules: rules}})
 		}
 		var out strings.Builder
-		writeChainComments(&out, []*manifest.Chain{chain})
+		writeChainComments(&out, []*manifest.FilterChain{chain})
 		if got := strings.Contains(out.String(), "denies all connections"); got != c.want {
 			t.Errorf("%s: reported = %v, want %v:\n%s", name, got, c.want, &out)
 		}

@@ -42,11 +42,11 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 			t.Fatal(err)
 		}
 		policies := 0
-		for i := range set.Chains {
-			for _, p := range decompile.Policies(rbacFilters(&set.Chains[i])) {
+		for i := range set.FilterChains {
+			for _, p := range decompile.Policies(rbacFilters(&set.FilterChains[i])) {
 				policies++
-				if p.Problem != "" {
-					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.Chains[i], p.Namespace, p.Name, p.Problem)
+				if p.DecompileProblem != "" {
+					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name, p.DecompileProblem)
 				}
 			}
 		}
@@ -64,7 +64,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 
 func parseManifests(t *testing.T, text string) *manifest.Set {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "policy.yaml", Data: []byte(text)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "policy.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

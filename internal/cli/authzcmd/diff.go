@@ -33,14 +33,14 @@ type diffRun struct {
 	inputFlags
 	targetFlags
 	pathNormalization string
-	pods              string
+	podsFlag          string
 	// podsMode is the parsed value of --pods.
-	podsMode    istio.Mode
-	limit       int
-	output      string
-	inputNames  [2]string // the two command-line arguments
-	sets        [2]*manifest.Set
-	pathOptions [2]pathnorm.Options
+	podsMode             istio.Mode
+	maxRequestsPerTarget int
+	outputFormat         string
+	inputNames           [2]string // the two command-line arguments
+	manifestSets         [2]*manifest.Set
+	pathOptions          [2]pathnorm.Options
 	// changedPolicies is the set of policies that differ between the two
 	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
@@ -49,10 +49,10 @@ type diffRun struct {
 	uncomparedTargets []string
 	// skipped lists the unevaluated input files that differ between the two
 	// sides or that could hide the effect of a change.
-	skipped skippedInput
+	skippedFiles skippedInput
 	// clients are additional identities to test, because their requests may
 	// pass other proxies than those of the clients that the policies name.
-	clients []string
+	extraClientIdentities []string
 }
 
 func diffCommand() *cobra.Command {
@@ -87,11 +87,11 @@ invalid or a change could not be compared.`,
 	}
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
-	c.Flags().IntVar(&r.limit, "limit", witness.DefaultLimit, "maximum number of requests to generate per target")
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json or markdown (for a pull "+
+	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
+	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultLimit, "maximum number of requests to generate per target")
+	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
 		"request comment)")
-	complete.Values(c, "output", "text", "json", "markdown")
+	complete.FlagValues(c, "output", "text", "json", "markdown")
 	return c
 }
 
@@ -107,10 +107,10 @@ type targetDiff struct {
 
 func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	switch {
-	case r.output != "text" && r.output != "json" && r.output != "markdown":
-		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.output)
-	case r.limit < 1:
-		return fmt.Errorf("invalid --limit %d: must be at least 1", r.limit)
+	case r.outputFormat != "text" && r.outputFormat != "json" && r.outputFormat != "markdown":
+		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.outputFormat)
+	case r.maxRequestsPerTarget < 1:
+		return fmt.Errorf("invalid --limit %d: must be at least 1", r.maxRequestsPerTarget)
 	case len(r.files) > 0:
 		return errors.New("diff does not accept -f; pass the inputs as arguments: diff <old> <new>")
 	}
@@ -118,12 +118,12 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	var err error
-	if r.podsMode, err = (&evalFlags{pods: r.pods}).podMode(); err != nil {
+	if r.podsMode, err = (&evalFlags{podsFlag: r.podsFlag}).podMode(); err != nil {
 		return err
 	}
-	r.cache = manifest.NewCache() // the two inputs are mostly the same
+	r.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
 	r.buildOverlays, r.quiet = true, true
-	var sides [2][]manifest.Variant
+	var sides [2][]manifest.InputVariant
 	for i, arg := range args {
 		r.inputNames[i], r.files = arg, []string{arg}
 		var err error
@@ -134,7 +134,7 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	if err := r.buildMatchingOverlays(cmd, &sides); err != nil {
 		return err
 	}
-	r.cache = nil // release the cache, which is large
+	r.manifestCache = nil // release the cache, which is large
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 // buildMatchingOverlays ensures that a kustomize overlay that patches policies
 // in one input is also built in the other input. This makes an added or removed
 // patch show up as a change.
-func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.Variant) error {
+func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.InputVariant) error {
 	for i, side := range *sides {
 		for _, v := range side {
 			relativeDir, err := filepath.Rel(r.inputNames[i], v.Dir)
@@ -153,18 +153,18 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 			}
 			other := filepath.Join(r.inputNames[1-i], relativeDir)
 			if _, err := os.Stat(other); err != nil ||
-				slices.ContainsFunc(sides[1-i], func(o manifest.Variant) bool { return o.Dir == other }) {
+				slices.ContainsFunc(sides[1-i], func(o manifest.InputVariant) bool { return o.Dir == other }) {
 				continue
 			}
-			one := inputFlags{files: []string{other}, namespace: r.namespace, cache: r.cache, quiet: true}
-			set, err := one.load(cmd)
+			one := inputFlags{files: []string{other}, namespace: r.namespace, manifestCache: r.manifestCache, quiet: true}
+			set, err := one.loadManifests(cmd)
 			if err != nil {
 				return err
 			}
 			if r.variant != "" { // compare only the selected variant
 				sides[1-i] = nil
 			}
-			sides[1-i] = append(sides[1-i], manifest.Variant{Dir: other, IsBuiltOverlay: true, Set: set})
+			sides[1-i] = append(sides[1-i], manifest.InputVariant{Dir: other, IsBuiltOverlay: true, Set: set})
 		}
 	}
 	return nil
@@ -173,15 +173,15 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 // A variantPair holds the old and the new resources of one variant (overlay or
 // environment) of the input.
 type variantPair struct {
-	dir  string
-	sets [2]*manifest.Set
+	dir          string
+	manifestSets [2]*manifest.Set
 }
 
 // pairVariants matches the variants of the two inputs by their relative
 // directories. If one input has a single variant, that variant is paired with
 // every variant of the other input.
-func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) []variantPair {
-	relativeDir := func(i int, v manifest.Variant) string {
+func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.InputVariant) []variantPair {
+	relativeDir := func(i int, v manifest.InputVariant) string {
 		if rest, err := filepath.Rel(r.inputNames[i], v.Dir); err == nil && v.Dir != "" {
 			return rest
 		}
@@ -191,7 +191,7 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
-			at := slices.IndexFunc(other, func(o manifest.Variant) bool {
+			at := slices.IndexFunc(other, func(o manifest.InputVariant) bool {
 				return relativeDir(1-i, o) == relativeDir(i, v)
 			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
@@ -204,7 +204,7 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 				continue
 			}
 			pair := variantPair{dir: relativeDir(i, v)}
-			pair.sets[i], pair.sets[1-i] = v.Set, other[max(at, 0)].Set
+			pair.manifestSets[i], pair.manifestSets[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
 	}
@@ -214,7 +214,7 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 // A variantReport is the output of diff for one or more variants that have the
 // same changes.
 type variantReport struct {
-	dirs            []string
+	variantDirs     []string
 	changeKey, text string
 	exitCode        int
 }
@@ -226,7 +226,7 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 	var all []*variantReport
 	for _, pair := range pairs {
 		variantRun := *r
-		if variantRun.sets = pair.sets; len(pairs) > 1 {
+		if variantRun.manifestSets = pair.manifestSets; len(pairs) > 1 {
 			variantRun.variant = pair.dir
 		}
 		one, err := variantRun.buildReport()
@@ -240,21 +240,21 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 		} else {
 			all = append(all, one)
 		}
-		one.dirs = append(one.dirs, cmp.Or(pair.dir, "the base files"))
+		one.variantDirs = append(one.variantDirs, cmp.Or(pair.dir, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all),
 		func(o *variantReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
-	if len(all) > 1 && r.output == "json" {
+	if len(all) > 1 && r.outputFormat == "json" {
 		return errors.New("the results differ between the input's overlays or environments; -o json requires you " +
 			"to choose one with --variant")
 	}
 	for _, one := range all {
-		if r.output != "json" && len(pairs) > 1 {
+		if r.outputFormat != "json" && len(pairs) > 1 {
 			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{
 				"text": "with %s:\n", "markdown": "# With %s\n\n",
-			}[r.output], strings.Join(one.dirs, ", "))
+			}[r.outputFormat], strings.Join(one.variantDirs, ", "))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.text)
 	}
@@ -272,7 +272,7 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 // and the exit code.
 func (r *diffRun) buildReport() (*variantReport, error) {
 	var err error
-	for i, set := range r.sets {
+	for i, set := range r.manifestSets {
 		if r.pathOptions[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
 			return nil, err
 		}
@@ -281,28 +281,28 @@ func (r *diffRun) buildReport() (*variantReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.skipped = r.skippedChanges(found)
-	out := &variantReport{changeKey: r.skipped.fileList()}
+	r.skippedFiles = r.skippedChanges(found)
+	out := &variantReport{changeKey: r.skippedFiles.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
 		}
 	}
 	var b strings.Builder
-	switch r.output {
+	switch r.outputFormat {
 	case "json":
 		err = encodeJSON(&b, struct {
 			Differences  []*targetDiff `json:"differences"`
 			NotCompared  []string      `json:"notCompared"`
 			SkippedInput skippedInput  `json:"skippedInput,omitempty"`
-		}{found, r.notComparedNotes(found), r.skipped})
+		}{found, r.notComparedNotes(found), r.skippedFiles})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
 		r.writeText(&b, found)
 	}
 	switch {
-	case r.skipped.affectsResult():
+	case r.skippedFiles.affectsResult():
 		out.exitCode = exitError
 	case hasChanges(found):
 		out.exitCode = exitDenied
@@ -332,17 +332,17 @@ func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 	var out skippedInput
 	listed := map[string]bool{}
 	for _, i := range []int{1, 0} {
-		set, other := r.sets[i], map[[sha256.Size]byte]int{}
-		for _, k := range r.sets[1-i].Skipped {
+		set, other := r.manifestSets[i], map[[sha256.Size]byte]int{}
+		for _, k := range r.manifestSets[1-i].SkippedInputs {
 			other[k.Digest]++
 		}
-		for _, k := range skippedInputFor(set, parseTargetFlag(r.For, r.namespace)...) {
+		for _, k := range skippedInputFor(set, parseTargetFlag(r.TargetName, r.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
 				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
 			case i == 1 &&
-				slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.SkippedInput, o) }):
+				slices.ContainsFunc(edited, func(o istio.Object) bool { return set.SkippedInputAffects(&k.SkippedInput, o) }):
 				k.AffectsResult = !hasChanges(found)
 			default:
 				continue
@@ -363,25 +363,25 @@ func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 // targetNames returns the targets to compare: the one named by --for, or else
 // all targets of both inputs.
 func (r *diffRun) targetNames() ([]string, error) {
-	if r.For != "" {
+	if r.TargetName != "" {
 		var errs []error
-		for i := range r.sets { // the target may exist in only one input
-			if _, err := proxypath.Find(r.sets[i], r.targetOptions(r.For, r.TCP)); err != nil {
+		for i := range r.manifestSets { // the target may exist in only one input
+			if _, err := proxypath.Find(r.manifestSets[i], r.targetOptions(r.TargetName, r.TCP)); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
 			}
 		}
-		if len(errs) == len(r.sets) {
+		if len(errs) == len(r.manifestSets) {
 			return nil, errs[0]
 		}
-		return []string{r.For}, nil
+		return []string{r.TargetName}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(parallelMap(r.sets[:], proxypath.Targets)...) {
+	for _, o := range slices.Concat(parallelMap(r.manifestSets[:], proxypath.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedInputFor(r.sets[0]).affectsResult() && !skippedInputFor(r.sets[1]).affectsResult() {
-		for _, set := range r.sets {
-			if len(set.Policies) == 0 && (len(set.Chains) > 0 || len(r.sets[0].Policies)+len(r.sets[1].Policies) == 0) {
+	if len(out) == 0 && !skippedInputFor(r.manifestSets[0]).affectsResult() && !skippedInputFor(r.manifestSets[1]).affectsResult() {
+		for _, set := range r.manifestSets {
+			if len(set.Policies) == 0 && (len(set.FilterChains) > 0 || len(r.manifestSets[0].Policies)+len(r.manifestSets[1].Policies) == 0) {
 				return nil, noPoliciesError(set, "diff")
 			}
 		}
@@ -396,7 +396,7 @@ func (r *diffRun) targetNames() ([]string, error) {
 // named target.
 func (r *diffRun) targetOptions(name string, tcp bool) proxypath.Options {
 	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podsMode}
-	o.For, o.Namespace, o.TCP = name, r.namespace, tcp
+	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
 
@@ -410,16 +410,16 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.clients = slices.Concat(proxypath.ClientsWithOtherPaths(r.sets[0]), proxypath.ClientsWithOtherPaths(r.sets[1]))
-	slices.Sort(r.clients)
-	r.clients = slices.Compact(r.clients)
+	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctPaths(r.manifestSets[0]), proxypath.ClientsWithDistinctPaths(r.manifestSets[1]))
+	slices.Sort(r.extraClientIdentities)
+	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
 	var out []*targetDiff
 	known := map[string]*targetDiff{}
-	for _, keyed := range parallelMap(targets, r.targetKeys) {
+	for _, keyed := range parallelMap(targets, r.comparisonKeys) {
 		for _, k := range keyed {
-			name, tcp, key, same, err := k.target, k.tcp, k.key, k.unchanged, k.err
+			name, tcp, key, same, err := k.target, k.isTCP, k.key, k.unchanged, k.err
 			sides, o := r.comparisonSides(name, tcp)
-			if err != nil && r.For == "" && !errors.As(err, new(manifest.Errors)) {
+			if err != nil && r.TargetName == "" && !errors.As(err, new(manifest.Errors)) {
 				r.uncomparedTargets = append(r.uncomparedTargets, fmt.Sprintf("%s was not compared: %v", name, err))
 				continue
 			}
@@ -442,7 +442,7 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 				d.Protocol = "TCP"
 			}
 			for _, c := range report.Changes {
-				d.Commands = append(d.Commands, r.checkCommandLine(name, &c.Witness))
+				d.Commands = append(d.Commands, r.checkCommandLine(name, &c.ExampleRequest))
 			}
 			known[key] = d
 			out = append(out, d)
@@ -453,19 +453,19 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 
 // A targetKey is the result of [policydiff.ComparisonKey] for one target and
 // protocol.
-type targetKey struct {
-	target, key    string
-	tcp, unchanged bool
-	err            error
+type targetComparisonKey struct {
+	target, key      string
+	isTCP, unchanged bool
+	err              error
 }
 
-func (r *diffRun) targetKeys(target string) (out []targetKey) {
-	for _, tcp := range r.tcpModes(target) {
+func (r *diffRun) comparisonKeys(target string) (out []targetComparisonKey) {
+	for _, tcp := range r.protocolsToCompare(target) {
 		sides, _ := r.comparisonSides(target, tcp)
 		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool {
 			return r.changedPolicies[policy]
 		})
-		out = append(out, targetKey{target, key, tcp, same, err})
+		out = append(out, targetComparisonKey{target, key, tcp, same, err})
 	}
 	return out
 }
@@ -496,7 +496,7 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 		return nil
 	}
 	var out []uint16
-	for _, set := range r.sets {
+	for _, set := range r.manifestSets {
 		s := set.Service(o)
 		if s == nil {
 			continue
@@ -513,7 +513,7 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 // tcpModes returns the protocols to compare for the named target, as false for
 // HTTP and true for TCP. It returns both if the target is a Service in the
 // input that has both kinds of port.
-func (r *diffRun) tcpModes(name string) []bool {
+func (r *diffRun) protocolsToCompare(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:
 		return []bool{true}
@@ -527,13 +527,13 @@ func (r *diffRun) tcpModes(name string) []bool {
 
 // comparisonSides returns the arguments of [policydiff.Compare] for the named
 // target.
-func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Side, o policydiff.Options) {
-	o.Limit, o.Clients = r.limit, r.clients
+func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.ComparisonSide, o policydiff.Options) {
+	o.MaxRequests, o.ExtraClients = r.maxRequestsPerTarget, r.extraClientIdentities
 	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {
-		o.Defaults.Port = o.Ports[0]
+		o.DefaultRequest.Port = o.Ports[0]
 	}
-	for i, set := range r.sets {
-		sides[i] = policydiff.Side{Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp)}
+	for i, set := range r.manifestSets {
+		sides[i] = policydiff.ComparisonSide{Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp)}
 		sides[i].Options.SkipNameCheck = true
 	}
 	return sides, o
@@ -543,11 +543,11 @@ func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Si
 // between the two inputs. It returns an error if any policy is invalid.
 func (r *diffRun) findChangedPolicies() error {
 	r.changedPolicies = map[string]bool{}
-	for i, set := range r.sets {
+	for i, set := range r.manifestSets {
 		var errs []error
 		for j := range set.Policies {
 			p := &set.Policies[j].Policy
-			other := r.sets[1-i].Policy(p.Namespace, p.Name)
+			other := r.manifestSets[1-i].Policy(p.Namespace, p.Name)
 			changed := other == nil || !proto.Equal(p.Spec, other.Spec) ||
 				p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
@@ -572,8 +572,8 @@ func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
 	if r.Waypoint != "" {
 		s += " --waypoint " + query.ShellQuote(r.Waypoint)
 	}
-	if r.pods != "" {
-		s += " --pods " + r.pods
+	if r.podsFlag != "" {
+		s += " --pods " + r.podsFlag
 	}
 	if r.pathNormalization != "" {
 		s += " --path-normalization " + query.ShellQuote(r.pathNormalization)

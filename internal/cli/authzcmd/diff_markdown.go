@@ -15,20 +15,20 @@ const maxTableRows = 50
 
 // A changeRow is one row of a Markdown table: a decision change and the targets
 // that it applies to.
-type changeRow struct {
+type decisionChangeRow struct {
 	*targetDiff
-	*policydiff.Change
-	command string
+	*policydiff.DecisionChange
+	checkCommandLine string
 }
 
 // writeMarkdown writes the diff as a pull request comment. It lists the
 // requests that gain access first, then those that lose access, and then the
 // remaining changes and notes.
 func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
-	var gains, losses, others []changeRow
+	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {
-			row := changeRow{d, &d.Changes[i], d.Commands[i]}
+			row := decisionChangeRow{d, &d.Changes[i], d.Commands[i]}
 			switch opens := row.PermissivenessDelta(); {
 			case opens > 0:
 				gains = append(gains, row)
@@ -40,7 +40,7 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.skipped.affectsResult() {
+	if r.skippedFiles.affectsResult() {
 		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed in files that could not be "+
 			"read. They are listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {
@@ -48,7 +48,7 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 	}
 	for _, part := range []struct {
 		title string
-		rows  []changeRow
+		rows  []decisionChangeRow
 	}{{"Gains access", gains}, {"Loses access", losses}, {"Extension provider changes", others}} {
 		writeChangeTable(w, part.title, part.rows)
 	}
@@ -80,19 +80,19 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 		"their path. This is a search, not a proof.")
 }
 
-func writeChangeTable(w io.Writer, title string, rows []changeRow) {
+func writeChangeTable(w io.Writer, title string, rows []decisionChangeRow) {
 	if len(rows) == 0 {
 		return
 	}
 	fmt.Fprintf(w, "\n### %s\n\n| Client | Request | Target | Decision | Decided by |\n|---|---|---|---|---|\n", title)
 	for _, row := range rows[:min(len(rows), maxTableRows)] {
-		q := row.Witness
-		client := cmp.Or(strings.TrimPrefix(q.Source, "spiffe://"), "a client without an identity")
-		if q.Source != "" {
+		q := row.ExampleRequest
+		client := cmp.Or(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "a client without an identity")
+		if q.ClientIdentity != "" {
 			client = markdownCode(client)
 		}
 		// The client has its own column; all other conditions stay.
-		q.Source = ""
+		q.ClientIdentity = ""
 		request := strings.Replace(q.String(), " from a client without an identity", "", 1)
 		more := ""
 		if n := len(row.Targets) - 1; n > 0 {
@@ -107,7 +107,7 @@ func writeChangeTable(w io.Writer, title string, rows []changeRow) {
 	}
 	fmt.Fprint(w, "\n<details><summary>Commands to reproduce these requests</summary>\n\n")
 	for _, row := range rows[:min(len(rows), maxTableRows)] {
-		fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(row.command, "\n", " "))
+		fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(row.checkCommandLine, "\n", " "))
 	}
 	fmt.Fprint(w, "\n</details>\n")
 }

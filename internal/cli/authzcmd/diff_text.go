@@ -22,7 +22,7 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 		}
 		for i, c := range d.Changes {
 			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result,
-				lint.EscapeControlChars(c.Witness.String()))
+				lint.EscapeControlChars(c.ExampleRequest.String()))
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.Commands[i]))
 		}
@@ -48,7 +48,7 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 		fmt.Fprintln(w, description)
 	}
 	switch {
-	case changes == 0 && r.skipped.affectsResult():
+	case changes == 0 && r.skippedFiles.affectsResult():
 		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
 		return
 	case requests == 0 && len(notCompared) > 0:
@@ -81,7 +81,7 @@ func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 		}
 	}
 	out := append([]string{}, r.uncomparedTargets...)
-	for _, k := range r.skipped {
+	for _, k := range r.skippedFiles {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
 		if k.Changed {
 			description = " changed, but was not compared: it "
@@ -101,7 +101,7 @@ func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, description, cause))
 	}
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
-	for i, set := range r.sets {
+	for i, set := range r.manifestSets {
 		for j := range set.Policies {
 			if p := &set.Policies[j]; !compared[p.Namespace+"/"+p.Name] {
 				policies[i][p.Namespace+"/"+p.Name] = p.Spec

@@ -11,31 +11,31 @@ import (
 
 // An enforcement lists the proxies that enforce a policy, and the policy's
 // likely misconfigurations.
-type enforcement struct {
-	Namespace string     `json:"namespace"`
-	Name      string     `json:"name"`
-	File      string     `json:"file,omitempty"`
-	Line      int        `json:"line,omitempty"`
-	Enforcers []enforcer `json:"by"` // empty if the policy is not enforced
+type policyEnforcement struct {
+	Namespace string           `json:"namespace"`
+	Name      string           `json:"name"`
+	File      string           `json:"file,omitempty"`
+	Line      int              `json:"line,omitempty"`
+	Enforcers []enforcingProxy `json:"by"` // empty if the policy is not enforced
 	// OmittedEnforcers is the number of proxies left out of Enforcers. A policy
 	// in a large mesh can have thousands.
 	OmittedEnforcers int `json:"more,omitempty"`
 	// MissingInput names the resources that determine where the policy is
 	// enforced but are not in the input.
-	MissingInput []string  `json:"unknown,omitempty"`
-	Pitfalls     []pitfall `json:"traps,omitempty"`
+	MissingInput []string        `json:"unknown,omitempty"`
+	Pitfalls     []policyPitfall `json:"traps,omitempty"`
 }
 
-type enforcer struct {
+type enforcingProxy struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
-	Name     string `json:"name"`
-	Protects string `json:"guards"` // the protected resource
-	SeesHTTP bool   `json:"http"`   // the proxy sees HTTP attributes
+	Name              string `json:"name"`
+	ProtectedResource string `json:"guards"` // the protected resource
+	SeesHTTP          bool   `json:"http"`   // the proxy sees HTTP attributes
 }
 
-type pitfall struct {
+type policyPitfall struct {
 	ID    string `json:"id"`
 	Field string `json:"field,omitempty"`
 	Line  int    `json:"line,omitempty"`
@@ -45,31 +45,31 @@ type pitfall struct {
 
 // enforcements returns, for each policy in the input, the proxies that enforce
 // it.
-func (s *evalContext) enforcements() []enforcement {
-	mesh := s.set.Mesh
-	mesh.Policies = s.set.IstioPolicies()
+func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
+	mesh := s.manifests.Mesh
+	mesh.Policies = s.manifests.IstioPolicies()
 	if s.target != nil {
 		mesh.Version = s.target.Version
 	}
 	enforcementOf := mesh.Enforcements()
-	var out []enforcement
-	for i := range s.set.Policies {
-		p := &s.set.Policies[i]
-		place := p.PlaceOf("")
-		one := enforcement{
-			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcer{},
+	var out []policyEnforcement
+	for i := range s.manifests.Policies {
+		p := &s.manifests.Policies[i]
+		place := p.FieldLocation("")
+		one := policyEnforcement{
+			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcingProxy{},
 		}
 		e := enforcementOf(&p.Policy)
 		for _, by := range e.By[:min(len(e.By), maxListedEnforcers)] {
 			one.Enforcers = append(one.Enforcers,
-				enforcer{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
+				enforcingProxy{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
 		}
 		one.OmittedEnforcers = max(len(e.By)-maxListedEnforcers, 0)
 		for _, o := range e.Unknown {
 			one.MissingInput = append(one.MissingInput, missingInputName(o))
 		}
 		for _, t := range e.Traps {
-			one.Pitfalls = append(one.Pitfalls, pitfall{t.ID, t.Field, place.Line, t.Text, t.Fix})
+			one.Pitfalls = append(one.Pitfalls, policyPitfall{t.ID, t.Field, place.Line, t.Text, t.Fix})
 		}
 		out = append(out, one)
 	}
@@ -78,10 +78,10 @@ func (s *evalContext) enforcements() []enforcement {
 
 // setPitfallLines sets the line of each pitfall in e to the line of the policy
 // field that it refers to.
-func (e *enforcement) setPitfallLines(set *manifest.Set) {
+func (e *policyEnforcement) setPitfallLineNumbers(set *manifest.Set) {
 	for i := range e.Pitfalls {
 		if t := &e.Pitfalls[i]; t.Field != "" {
-			t.Line = set.Policy(e.Namespace, e.Name).PlaceOf("spec." + t.Field).Line
+			t.Line = set.Policy(e.Namespace, e.Name).FieldLocation("spec." + t.Field).Line
 		}
 	}
 }
@@ -114,7 +114,7 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 	}
 	withPitfalls := 0
 	title := "\nWhere each policy is enforced\n"
-	unknown := unknownEnforcements{}
+	unknown := unknownEnforcementGroups{}
 	for i := range r.Enforcement {
 		e := &r.Enforcement[i]
 		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Pitfalls) == 0 || unknown.addIfUnknown(e) {
@@ -124,10 +124,10 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 				continue
 			}
 		}
-		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.Place{File: e.File, Line: e.Line},
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.SourceLocation{File: e.File, Line: e.Line},
 			e.describeEnforcers())
 		title = ""
-		e.setPitfallLines(set)
+		e.setPitfallLineNumbers(set)
 		for _, t := range e.Pitfalls {
 			fmt.Fprintf(w, "    ! %s", t.Text)
 			if t.Field != "" {
@@ -149,14 +149,14 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 // unknownEnforcements groups the policies whose enforcing proxies are unknown
 // by the input that is missing. In a large set of policies, the same input is
 // often missing for all of them.
-type unknownEnforcements struct {
+type unknownEnforcementGroups struct {
 	reasons          []string
 	policiesByReason map[string][]string
 }
 
 // addIfUnknown adds e to q if e has missing input and neither enforcers nor
 // pitfalls. It reports whether e was added.
-func (q *unknownEnforcements) addIfUnknown(e *enforcement) bool {
+func (q *unknownEnforcementGroups) addIfUnknown(e *policyEnforcement) bool {
 	if len(e.Enforcers) > 0 || len(e.Pitfalls) > 0 || len(e.MissingInput) == 0 {
 		return false
 	}
@@ -173,7 +173,7 @@ func (q *unknownEnforcements) addIfUnknown(e *enforcement) bool {
 
 // write writes one line for each kind of missing input, naming a few of the
 // affected policies.
-func (q *unknownEnforcements) write(w io.Writer, title string) {
+func (q *unknownEnforcementGroups) write(w io.Writer, title string) {
 	for _, cause := range q.reasons {
 		names := q.policiesByReason[cause]
 		if more := len(names) - maxListedItems; more > 1 {
@@ -191,15 +191,15 @@ const maxListedItems = 5
 
 // describeEnforcers returns a description of the proxies that enforce the
 // policy, for the text output.
-func (e *enforcement) describeEnforcers() string {
+func (e *policyEnforcement) describeEnforcers() string {
 	var parts []string
 	for _, by := range e.Enforcers {
 		text := by.Kind + " of " + by.Name
 		if by.Kind == "waypoint" || by.Kind == "gateway" {
 			text = by.Kind + " " + strings.TrimPrefix(by.Name, "Gateway ")
 		}
-		if by.Protects != by.Name {
-			text += " for " + by.Protects
+		if by.ProtectedResource != by.Name {
+			text += " for " + by.ProtectedResource
 		}
 		if !by.SeesHTTP {
 			text += " (without HTTP attributes)"

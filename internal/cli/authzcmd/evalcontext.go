@@ -19,17 +19,17 @@ import (
 // one proxy. That is either the compiled policies of a target or a filter chain
 // from a config_dump.
 type evalContext struct {
-	set   *manifest.Set
-	chain authz.Chain
-	tcp   bool
+	manifests  *manifest.Set
+	authzChain authz.Chain
+	isTCP      bool
 	// port is the destination port: the one that the user specified, or else
 	// the Service's only port, or else 0.
-	port              uint16
+	destinationPort   uint16
 	pathOptions       pathnorm.Options
-	pathNormalization string           // the mode name of pathOptions
-	target            *manifest.Target // nil for a config_dump chain
-	rules             *istio.Rules     // nil for a config_dump chain
-	dumpedChain       *manifest.Chain  // nil when evaluating policies
+	pathNormalization string                // the mode name of pathOptions
+	target            *manifest.Target      // nil for a config_dump chain
+	compiledRules     *istio.Rules          // nil for a config_dump chain
+	dumpedChain       *manifest.FilterChain // nil when evaluating policies
 	notes             []string
 	// requestedPort is the Service port that the request is sent to, which is
 	// checked against the Service's ports. It is 0 if no check is needed.
@@ -43,20 +43,20 @@ type evalFlags struct {
 	targetFlags
 	chainName         string
 	pathNormalization string
-	pods              string
-	isHTTP            bool // the user passed an HTTP-only flag
+	podsFlag          string
+	hasHTTPOnlyFlag   bool // the user passed an HTTP-only flag
 }
 
 func (f *evalFlags) register(cmd *cobra.Command) {
 	f.targetFlags.register(cmd)
 	cmd.Flags().StringVar(&f.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
 	cmd.Flags().StringVar(&f.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	cmd.Flags().StringVar(&f.pods, "pods", "", podsHelp)
+	cmd.Flags().StringVar(&f.podsFlag, "pods", "", podsFlagHelp)
 }
 
 // podMode returns the data plane mode that --pods selects.
 func (f *evalFlags) podMode() (istio.Mode, error) {
-	switch f.pods {
+	switch f.podsFlag {
 	case "":
 		return istio.ModeUnknown, nil
 	case "ambient":
@@ -64,7 +64,7 @@ func (f *evalFlags) podMode() (istio.Mode, error) {
 	case "sidecar":
 		return istio.HasSidecar, nil
 	}
-	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.pods)
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podsFlag)
 }
 
 // dumpedChainContexts returns an evalContext for the selected filter chain of a
@@ -72,7 +72,7 @@ func (f *evalFlags) podMode() (istio.Mode, error) {
 // which has one chain for TLS and one for plaintext. The port is the request's
 // destination port, or 0 for any port.
 func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*evalContext, error) {
-	if len(set.Chains) == 0 {
+	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
 			"listener -o json\" as input")
 	}
@@ -82,7 +82,7 @@ func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*eval
 	}
 	var out []*evalContext
 	for _, c := range chains {
-		s := &evalContext{set: set, port: port}
+		s := &evalContext{manifests: set, destinationPort: port}
 		if err := errors.Join(f.loadDumpedChain(s, c), f.applyNormalizationFlag(s)); err != nil {
 			return nil, err
 		}
@@ -96,7 +96,7 @@ func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*eval
 func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
 	if f.pathNormalization != "" {
 		s.pathNormalization = strings.ToUpper(f.pathNormalization)
-		if s.pathOptions, err = manifest.ParseNormalization(s.pathNormalization); err != nil {
+		if s.pathOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 			return fmt.Errorf("--path-normalization: %w", err)
 		}
 	}
@@ -107,26 +107,26 @@ func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
 // and sets the path normalization of s. It also validates the
 // RequestAuthentications.
 func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) error {
-	s.pathNormalization = s.set.PathNormalization()
+	s.pathNormalization = s.manifests.PathNormalization()
 	var err error
-	if s.pathOptions, err = manifest.ParseNormalization(s.pathNormalization); err != nil {
+	if s.pathOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 		return err
 	}
 	if err := f.applyNormalizationFlag(s); err != nil {
 		return err
 	}
-	if s.rules, err = istio.Compile(policies, s.target.Target); err != nil {
-		return s.set.LocateErrors(err)
+	if s.compiledRules, err = istio.Compile(policies, s.target.Target); err != nil {
+		return s.manifests.LocateErrors(err)
 	}
-	for _, n := range s.rules.Notes {
+	for _, n := range s.compiledRules.Notes {
 		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
 	}
 	tokens := s.target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
-	if _, err := istio.Authenticate(s.set.IstioAuthentications(), tokens); err != nil {
-		return s.set.LocateErrors(err)
+	if _, err := istio.Authenticate(s.manifests.IstioAuthentications(), tokens); err != nil {
+		return s.manifests.LocateErrors(err)
 	}
-	s.chain, err = s.rules.Chain()
+	s.authzChain, err = s.compiledRules.Chain()
 	return err
 }
 
@@ -139,28 +139,28 @@ func (s *evalContext) isZtunnel() bool {
 // mode, or those of the MeshConfig in set if mode is empty.
 func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, error) {
 	if mode == "" {
-		return manifest.ParseNormalization(set.PathNormalization())
+		return manifest.ParsePathNormalization(set.PathNormalization())
 	}
-	o, err := manifest.ParseNormalization(strings.ToUpper(mode))
+	o, err := manifest.ParsePathNormalization(strings.ToUpper(mode))
 	if err != nil {
 		return o, fmt.Errorf("--path-normalization: %w", err)
 	}
 	return o, nil
 }
 
-func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.Chain) (err error) {
-	s.dumpedChain, s.tcp, s.pathOptions, s.pathNormalization = c, !c.HTTP, c.PathOptions,
+func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.FilterChain) (err error) {
+	s.dumpedChain, s.isTCP, s.pathOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
 		normalizationModeName(c.PathOptions)
-	if f.TCP && c.HTTP {
+	if f.TCP && c.IsHTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
 	}
 	for _, filter := range c.Filters {
-		if filter.HTTP == nil && filter.Network == nil && !isNonAuthzFilter(filter.Type) {
+		if filter.HTTPRBAC == nil && filter.NetworkRBAC == nil && !isNonAuthzFilter(filter.TypeName) {
 			s.notes = append(s.notes,
 				fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
 		}
 	}
-	s.chain, err = c.Compile()
+	s.authzChain, err = c.Compile()
 	return err
 }
 
@@ -177,30 +177,30 @@ func isNonAuthzFilter(filterType string) bool {
 }
 
 func normalizationModeName(o pathnorm.Options) string {
-	for _, mode := range normalizationModes {
-		if known, err := manifest.ParseNormalization(mode); err == nil && known == o {
+	for _, mode := range pathNormalizationModes {
+		if known, err := manifest.ParsePathNormalization(mode); err == nil && known == o {
 			return mode
 		}
 	}
 	return fmt.Sprintf("%+v", o)
 }
 
-var normalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
+var pathNormalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
 
 // chainWithLocation returns the name of c followed by its location in the
 // input, which distinguishes chains that have the same name.
-func chainWithLocation(c *manifest.Chain) string { return fmt.Sprintf("%s (%s)", c, c.Place) }
+func chainWithLocation(c *manifest.FilterChain) string { return fmt.Sprintf("%s (%s)", c, c.Place) }
 
 // selectChains returns the filter chain that the flags and port select, or
 // several chains if they share a name. It returns an error if no chain matches
 // or if the matching chains have different names.
-func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Chain, error) {
-	var exact, fit []*manifest.Chain
-	for i := range set.Chains {
-		c := &set.Chains[i]
+func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
+	var exact, fit []*manifest.FilterChain
+	for i := range set.FilterChains {
+		c := &set.FilterChains[i]
 		switch {
 		case f.chainName != "" && f.chainName == chainWithLocation(c):
-			return []*manifest.Chain{c}, nil
+			return []*manifest.FilterChain{c}, nil
 		case f.chainName != "" && (c.Name == f.chainName || c.String() == f.chainName):
 			exact = append(exact, c)
 		case f.chainName != "" && strings.Contains(c.String(), f.chainName),
@@ -212,12 +212,12 @@ func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Ch
 		fit = exact
 	}
 	if f.chainName == "" && len(fit) == 0 &&
-		!slices.ContainsFunc(set.Chains, func(c manifest.Chain) bool { return c.HasRBAC() }) {
+		!slices.ContainsFunc(set.FilterChains, func(c manifest.FilterChain) bool { return c.HasRBAC() }) {
 		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
 			"evaluate a chain anyway, select it with --chain")
 	}
 	if len(fit) > 0 &&
-		!slices.ContainsFunc(fit, func(c *manifest.Chain) bool { return c.String() != fit[0].String() }) {
+		!slices.ContainsFunc(fit, func(c *manifest.FilterChain) bool { return c.String() != fit[0].String() }) {
 		return fit, nil
 	}
 	var names []string
@@ -225,8 +225,8 @@ func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Ch
 		names = append(names, chainWithLocation(c))
 	}
 	if len(fit) == 0 {
-		for i := range set.Chains {
-			names = append(names, set.Chains[i].String())
+		for i := range set.FilterChains {
+			names = append(names, set.FilterChains[i].String())
 		}
 		return nil, fmt.Errorf("no filter chain matches; available chains:\n  %s", strings.Join(names, "\n  "))
 	}
@@ -240,8 +240,8 @@ func ambiguousChainError(names []string) error {
 // matchesChain reports whether c can serve the request's protocol, port and
 // target. It relies on istiod's chain names, which have the form
 // inbound-vip|<port>|<http or tcp>|<host>.
-func (f *evalFlags) matchesChain(c *manifest.Chain, port uint16) bool {
-	if f.TCP && c.HTTP || f.isHTTP && !c.HTTP {
+func (f *evalFlags) matchesChain(c *manifest.FilterChain, port uint16) bool {
+	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {
 		return false
 	}
 	parts := strings.Split(c.Name, "|")
@@ -251,8 +251,8 @@ func (f *evalFlags) matchesChain(c *manifest.Chain, port uint16) bool {
 	if port != 0 && parts[1] != strconv.Itoa(int(port)) {
 		return false
 	}
-	if f.For != "" {
-		if o, err := manifest.ParseObject(f.For); err == nil && o.Kind == "Service" {
+	if f.TargetName != "" {
+		if o, err := manifest.ParseObject(f.TargetName); err == nil && o.Kind == "Service" {
 			return strings.HasPrefix(parts[3], o.Name+"."+o.Namespace+".")
 		}
 	}

@@ -25,12 +25,12 @@ type checkRun struct {
 	inputFlags
 	evalFlags
 	requestFlags
-	output       string
-	nearestRules int // rules to explain per action; 0 for all
+	outputFormat     string
+	nearestRuleCount int // rules to explain per action; 0 for all
 	// nearestFlagSet is true if the user passed --nearest, which then also
 	// limits actions with few rules.
 	nearestFlagSet bool
-	set            *manifest.Set
+	manifests      *manifest.Set
 	evalCtx        *evalContext
 }
 
@@ -38,9 +38,9 @@ func (q *checkRun) register(c *cobra.Command) {
 	q.inputFlags.register(c)
 	q.evalFlags.register(c)
 	q.requestFlags.register(c)
-	c.Flags().StringVarP(&q.output, "output", "o", "text", "output format: text or json")
-	complete.Values(c, "output", "text", "json")
-	c.Flags().IntVar(&q.nearestRules, "nearest", defaultNearestRules,
+	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
+	complete.FlagValues(c, "output", "text", "json")
+	c.Flags().IntVar(&q.nearestRuleCount, "nearest", defaultNearestRules,
 		"number of rules to explain for each action, such as DENY, "+
 			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
@@ -56,55 +56,55 @@ const (
 // action.
 func (q *checkRun) rulesToExplain() int {
 	maxRules := 0
-	for i := range q.evalCtx.chain {
-		maxRules = max(maxRules, q.evalCtx.chain[i].Shadow.Len(), q.evalCtx.chain[i].Enforced.Len())
+	for i := range q.evalCtx.authzChain {
+		maxRules = max(maxRules, q.evalCtx.authzChain[i].Shadow.Len(), q.evalCtx.authzChain[i].Enforced.Len())
 	}
-	if q.nearestRules == 0 || maxRules <= maxRulesShownInFull && !q.nearestFlagSet {
+	if q.nearestRuleCount == 0 || maxRules <= maxRulesShownInFull && !q.nearestFlagSet {
 		return math.MaxInt
 	}
-	return q.nearestRules
+	return q.nearestRuleCount
 }
 
 // evaluate loads the input and evaluates the request. It returns the merged
 // result and the decision for each path that the request may take.
-func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []pathDecision, error) {
-	if q.output != "text" && q.output != "json" {
-		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.output)
+func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
+	if q.outputFormat != "text" && q.outputFormat != "json" {
+		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
 	q.nearestFlagSet = c.Flags().Changed("nearest")
-	if q.nearestRules < 0 {
-		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.nearestRules)
+	if q.nearestRuleCount < 0 {
+		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.nearestRuleCount)
 	}
 	err := errors.Join(q.parseRequest(c, q.evalFlags.TCP), q.targetFlags.parseIstioVersion())
 	if err != nil {
 		return nil, nil, err
 	}
-	q.evalFlags.isHTTP = slices.ContainsFunc(httpFlags, c.Flags().Changed)
-	if q.set == nil {
-		if q.set, err = q.loadAndCheck(c); err != nil {
+	q.evalFlags.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
+	if q.manifests == nil {
+		if q.manifests, err = q.loadAndCheckExcludes(c); err != nil {
 			return nil, nil, err
 		}
 	}
 	q.Namespace = q.namespace
 	var out *checkResult
-	var all []pathDecision
-	if len(q.set.Chains) > 0 || q.chainName != "" {
+	var all []proxyPathDecision
+	if len(q.manifests.FilterChains) > 0 || q.chainName != "" {
 		if all, err = q.evaluateDumpedChains(c); err == nil {
 			out = mergeDecisions(all, false)
 		}
 	} else {
-		out, all, err = q.evaluatePaths(c)
+		out, all, err = q.evaluateProxyPaths(c)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if target := all[0].decidingProxy().run.evalCtx.target; target != nil {
+	if target := all[0].decidingProxy().checkAtProxy.evalCtx.target; target != nil {
 		notes, err := q.gatewayRewriteNotes(c, target.Object)
 		if err != nil {
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
-		out.accountForSkipped(q.set, target)
+		out.accountForSkippedInput(q.manifests, target)
 	}
 	return out, all, nil
 }
@@ -112,8 +112,8 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []pathDecision, err
 // evaluateDumpedChains evaluates the request against the selected filter chain
 // of a config_dump. If several chains have the same name, it returns the result
 // of the first, or an error if their decisions differ.
-func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error) {
-	subjects, err := q.dumpedChainContexts(q.set, q.Port)
+func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]proxyPathDecision, error) {
+	subjects, err := q.dumpedChainContexts(q.manifests, q.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -121,9 +121,9 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error
 	var names []string
 	same := true
 	for _, s := range subjects {
-		a := &proxyDecision{run: *q}
-		a.run.evalCtx, a.run.Port, a.run.TCP = s, s.port, s.tcp
-		if a.checkResult, err = a.run.evaluateChain(c); err != nil {
+		a := &proxyDecision{checkAtProxy: *q}
+		a.checkAtProxy.evalCtx, a.checkAtProxy.Port, a.checkAtProxy.TCP = s, s.destinationPort, s.isTCP
+		if a.checkResult, err = a.checkAtProxy.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
@@ -138,9 +138,9 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error
 	}
 	if len(subjects) > 1 {
 		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
-			"for all of them", len(subjects), first.run.evalCtx.dumpedChain))
+			"for all of them", len(subjects), first.checkAtProxy.evalCtx.dumpedChain))
 	}
-	return []pathDecision{{proxies: []*proxyDecision{first}}}, nil
+	return []proxyPathDecision{{proxies: []*proxyDecision{first}}}, nil
 }
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
@@ -161,11 +161,11 @@ func (q *checkRun) newResult() *checkResult {
 // policy.
 func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	s, out := q.evalCtx, q.newResult()
-	rejected, err := q.authenticate(out)
+	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
 	}
-	request, err := q.Request(s.pathOptions)
+	request, err := q.ToAuthzRequest(s.pathOptions)
 	switch {
 	case errors.Is(err, query.ErrInvalidPath):
 		out.setRejected(400, nulInPathReason)
@@ -184,10 +184,10 @@ func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 // out, with its reasons and hints.
 func (q *checkRun) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.evalCtx
-	x := s.chain.ExplainTop(request, q.rulesToExplain())
+	x := s.authzChain.ExplainTop(request, q.rulesToExplain())
 	s.fillDecision(out, &x)
 	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
-	if v := s.chain.DecideAsEnforced(request); out.DryRunAllow != nil && v.Action == authz.Allow && v.Stage >= 0 {
+	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllow != nil && v.Action == authz.Allow && v.Stage >= 0 {
 		out.DryRunAllow = s.newDryRunResult(&v.Decision)
 	}
 	q.addPathBypassWarning(out)
@@ -202,23 +202,23 @@ func (out *checkResult) deniedByDryRun() bool {
 }
 
 func (out *checkResult) setRejected(status int, because string) {
-	out.Decision, out.Status, out.Reason = "DENY", status, because
+	out.Decision, out.HTTPStatus, out.Reason = "DENY", status, because
 }
 
 // authenticate simulates the JWT filter and sets the request's claims. It
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
-func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
+func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.Rule
 	if q.evalCtx.unenforced || q.evalCtx.isZtunnel() { // no proxy here sees HTTP or tokens
 		q.Claims = nil
 		return false, nil
 	}
 	if q.evalCtx.target != nil {
-		rules = jwtsim.RulesFor(q.set, q.evalCtx.target)
+		rules = jwtsim.RulesFor(q.manifests, q.evalCtx.target)
 	}
 	if q.token == "" {
-		if q.token, err = jwtsim.Extract(&q.Query, rules); err != nil {
+		if q.token, err = jwtsim.ExtractToken(&q.Query, rules); err != nil {
 			out.setRejected(401, err.Error()+"; the request is rejected before policies are evaluated")
 			return true, nil //nolint:nilerr // a rejection is a result, not an error
 		}
@@ -234,11 +234,11 @@ func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
 		}
 		return cause != "", nil
 	}
-	t, err := jwtsim.Read(q.token)
+	t, err := jwtsim.ReadToken(q.token)
 	if err != nil {
 		return false, err
 	}
-	if q.evalCtx.target != nil && !jwtsim.VerifiesTokens(q.set, rules) {
+	if q.evalCtx.target != nil && !jwtsim.VerifiesTokens(q.manifests, rules) {
 		out.Notes = append(out.Notes, "the token is ignored because no RequestAuthentication in the input applies to "+
 			"this target; add the Service or Gateway to its targetRefs")
 		return false, nil
@@ -259,7 +259,7 @@ func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
 		return true, nil
 	}
 	if rule, ok := jwtsim.RuleForIssuer(rules, claims["iss"]); ok && rule.CopiesClaimToHeader {
-		out.Notes = append(out.Notes, rule.Origin+" copies claims to headers; if a policy uses those headers, pass "+
+		out.Notes = append(out.Notes, rule.DisplayName+" copies claims to headers; if a policy uses those headers, pass "+
 			"them with --header")
 	}
 	q.Claims = claims
@@ -268,7 +268,7 @@ func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
 
 func (s *evalContext) describeTarget() targetInfo {
 	i := targetInfo{Protocol: "HTTP", PathNormalization: s.pathNormalization}
-	if s.tcp {
+	if s.isTCP {
 		i.Protocol, i.PathNormalization = "TCP", ""
 	}
 	if s.dumpedChain != nil {
@@ -310,11 +310,11 @@ func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
 // policies that caused it.
 func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
-	out.Decision, out.Details = "ALLOW", v.Details
+	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
 	if !v.Allowed {
 		out.Decision = "DENY"
-		if !s.tcp {
-			out.Status = 403
+		if !s.isTCP {
+			out.HTTPStatus = 403
 		}
 	}
 	if v.Policy != "" {
@@ -337,7 +337,7 @@ func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) 
 	out.DryRunDeny, out.DryRunAllow = s.newDryRunResult(v.DryRunDeny), s.newDryRunResult(v.DryRunAllow)
 	var rules int
 	if v.Stage >= 0 {
-		rules = s.chain[v.Stage].Enforced.Len()
+		rules = s.authzChain[v.Stage].Enforced.Len()
 		out.ClosestRule = s.closestRule(x.Stages[v.Stage].Enforced)
 	}
 	out.Reason = decisionReason(out, v, rules)
@@ -390,17 +390,17 @@ func (s *evalContext) closestRule(x *authz.Explanation) *ruleResult {
 func (s *evalContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
 	return ruleResult{
 		policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
-		Reasons: s.matchReasons(p.Source, p.Reasons),
+		Reasons: s.convertMatchReasons(p.Source, p.Reasons),
 	}
 }
 
 // unknownPortNotes returns a note if the target is a Service in the input that
 // does not have the given port.
 func (s *evalContext) unknownPortNotes(port uint16) []string {
-	if _, known := s.set.Port(s.target.Object, port); known {
+	if _, known := s.manifests.Port(s.target.Object, port); known {
 		return nil
 	}
-	for _, svc := range s.set.Mesh.Services {
+	for _, svc := range s.manifests.Mesh.Services {
 		if svc.Object == s.target.Object && len(svc.Ports) > 0 {
 			return []string{
 				fmt.Sprintf("%s has no port %d, so clients cannot connect to it",
@@ -452,7 +452,7 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 // none.
 func (s *evalContext) otherTargetExamples() string {
 	var names []string
-	for _, o := range s.set.CandidateTargets() {
+	for _, o := range s.manifests.CandidateTargets() {
 		if o != s.target.Object {
 			names = append(names, manifest.ObjectName(o))
 		}
@@ -470,8 +470,8 @@ func (s *evalContext) otherTargetExamples() string {
 // the policy is in the input.
 func (s *evalContext) describePolicy(namespace, name string) string {
 	text := "policy " + namespace + "/" + name
-	if p := s.set.Policy(namespace, name); p != nil {
-		text += " (" + p.PlaceOf("").String() + ")"
+	if p := s.manifests.Policy(namespace, name); p != nil {
+		text += " (" + p.FieldLocation("").String() + ")"
 	}
 	return text
 }

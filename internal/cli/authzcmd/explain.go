@@ -40,7 +40,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 			if err := addExplanation(r, all); err != nil {
 				return err
 			}
-			return r.printAndExit(cmd, q.output, func(w io.Writer, r *checkResult) { writeExplain(w, r, all) })
+			return r.printAndExit(cmd, q.outputFormat, func(w io.Writer, r *checkResult) { writeExplanation(w, r, all) })
 		},
 	}
 	q.register(c)
@@ -50,7 +50,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 // addExplanation adds the details that only "waypoint authz explain" reports to
 // out: the rule-by-rule results, the policies that do not apply, and where each
 // policy is enforced.
-func addExplanation(out *checkResult, all []pathDecision) error {
+func addExplanation(out *checkResult, all []proxyPathDecision) error {
 	for i := range all {
 		o := &all[i]
 		for _, a := range o.proxies {
@@ -58,33 +58,33 @@ func addExplanation(out *checkResult, all []pathDecision) error {
 				return err
 			}
 		}
-		if (len(o.proxies) > 1 || len(all) > 1) && (len(all) == 1 || len(out.Possibilities) == len(all)) {
+		if (len(o.proxies) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
 			proxies := o.proxyResults()
 			if len(all) > 1 {
-				out.Possibilities[i].Proxies = proxies
+				out.PossibleDecisions[i].Proxies = proxies
 			} else {
 				out.Proxies = proxies
 			}
 		}
 	}
 	if out.Decision != decisionDepends {
-		out.Stages = representativePath(all).decidingProxy().Stages
+		out.Stages = representativeProxyPath(all).decidingProxy().Stages
 	}
-	first := all[0].proxies[0].run.evalCtx
+	first := all[0].proxies[0].checkAtProxy.evalCtx
 	for _, k := range unappliedPolicies(all) {
 		n := unappliedPolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
-		if p := first.set.Policy(k.Namespace, k.Name); p != nil {
-			n.File, n.Line = p.PlaceOf("").File, p.PlaceOf("").Line
+		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
+			n.File, n.Line = p.FieldLocation("").File, p.FieldLocation("").Line
 		}
 		out.NotEnforced = append(out.NotEnforced, n)
 	}
-	if first.rules != nil {
-		out.Enforcement = first.enforcements()
+	if first.compiledRules != nil {
+		out.Enforcement = first.findPolicyEnforcements()
 		for i := range out.Enforcement {
 			// The text output shows few entries, and looks up their lines when
 			// it prints them.
-			if all[0].proxies[0].run.output == "json" {
-				out.Enforcement[i].setPitfallLines(first.set)
+			if all[0].proxies[0].checkAtProxy.outputFormat == "json" {
+				out.Enforcement[i].setPitfallLineNumbers(first.manifests)
 			}
 		}
 	}
@@ -95,28 +95,28 @@ func addExplanation(out *checkResult, all []pathDecision) error {
 // result of each stage. It does nothing if the request is rejected before
 // policies are evaluated.
 func (a *proxyDecision) explainStages() error {
-	if a.Status == 400 || a.Status == 401 || a.proxy != nil && a.proxy.Rejection != "" {
+	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.run.Request(a.run.evalCtx.pathOptions)
+	request, err := a.checkAtProxy.ToAuthzRequest(a.checkAtProxy.evalCtx.pathOptions)
 	if err != nil {
 		return err
 	}
-	x := a.run.evalCtx.chain.ExplainTop(request, a.run.rulesToExplain())
+	x := a.checkAtProxy.evalCtx.authzChain.ExplainTop(request, a.checkAtProxy.rulesToExplain())
 	for i := range x.Stages {
-		a.Stages = append(a.Stages, a.run.evalCtx.stageResults(&x, i)...)
+		a.Stages = append(a.Stages, a.checkAtProxy.evalCtx.stageResults(&x, i)...)
 	}
 	return nil
 }
 
 // proxyResults returns the result at each proxy on the path, for the JSON
 // output.
-func (o *pathDecision) proxyResults() []proxyResult {
+func (o *proxyPathDecision) proxyResults() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxies {
 		p := proxyResult{Decision: a.Decision, Reason: a.Reason, Request: a.Request, Stages: a.Stages}
 		if a.proxy != nil {
-			p.Proxy = proxyInfo{Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.run.Source}
+			p.Proxy = proxyInfo{Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.checkAtProxy.ClientIdentity}
 		}
 		out = append(out, p)
 	}
@@ -125,14 +125,14 @@ func (o *pathDecision) proxyResults() []proxyResult {
 
 // stageResults returns the results of filter i of the chain: first that of its
 // shadow rules and then that of its enforced rules, where present.
-func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []stageResult {
+func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []policyStageResult {
 	in := &x.Stages[i]
-	var out []stageResult
+	var out []policyStageResult
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
 		if e == nil {
 			return
 		}
-		r := stageResult{Action: actionName(set.Action()), Provider: in.Provider, DryRun: dry, Reached: in.Reached}
+		r := policyStageResult{Action: actionName(set.Action()), Provider: in.Provider, DryRun: dry, Reached: in.Reached}
 		if dry && in.Provider != "" {
 			r.Action, r.DryRun = "CUSTOM", false
 		}
@@ -150,12 +150,12 @@ func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []stageResu
 		}
 		out = append(out, r)
 	}
-	add(in.Shadow, s.chain[i].Shadow, true)
-	add(in.Enforced, s.chain[i].Enforced, false)
+	add(in.Shadow, s.authzChain[i].Shadow, true)
+	add(in.Enforced, s.authzChain[i].Enforced, false)
 	return out
 }
 
-func stageOutcome(r *stageResult, e *authz.Explanation) string {
+func stageOutcome(r *policyStageResult, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
 	text := "no rule matches"
 	if matched {
@@ -189,31 +189,31 @@ func stageEffect(allowed bool, action, verb string) string {
 	return verb + " allowed"
 }
 
-func writeExplain(w io.Writer, r *checkResult, all []pathDecision) {
+func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	writeSecondaryDecisions(w, r)
-	if r.Status != 0 {
+	if r.HTTPStatus != 0 {
 		fmt.Fprintf(w, "  The client receives %s\n",
-			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, formatDetails(r.Details))))
-	} else if r.Details != "" {
-		fmt.Fprintf(w, "  The connection is closed. %s\n", formatDetails(r.Details))
+			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.HTTPStatus, formatResponseDetails(r.ResponseCodeDetails))))
+	} else if r.ResponseCodeDetails != "" {
+		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
 	if len(all) > 1 && r.Decision != decisionDepends { // all paths have the same decision
-		all = []pathDecision{*representativePath(all)}
+		all = []proxyPathDecision{*representativeProxyPath(all)}
 	}
 	for i := range all {
 		if all[i].condition != "" {
 			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].condition, all[i].decidingProxy().Decision)
 		}
-		all[i].write(w)
+		all[i].writeProxySections(w)
 	}
 	writeNotEnforced(w, r)
-	writeEnforcement(w, r, all[0].proxies[0].run.set)
+	writeEnforcement(w, r, all[0].proxies[0].checkAtProxy.manifests)
 }
 
 // write writes a section for the first proxy on the path and for each later
 // proxy that has policies.
-func (o *pathDecision) write(w io.Writer) {
+func (o *proxyPathDecision) writeProxySections(w io.Writer) {
 	denied := false
 	for i, a := range o.proxies {
 		if i > 0 && len(a.Stages) == 0 {
@@ -232,7 +232,7 @@ func (o *pathDecision) write(w io.Writer) {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
 		for j := range a.Stages {
-			writeStage(w, j+1, &a.Stages[j])
+			writeEvaluationStage(w, j+1, &a.Stages[j])
 		}
 	}
 }
@@ -251,7 +251,7 @@ func writeNotEnforced(w io.Writer, r *checkResult) {
 			continue
 		}
 		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name,
-			manifest.Place{File: n.File, Line: n.Line}, n.Reason)
+			manifest.SourceLocation{File: n.File, Line: n.Line}, n.Reason)
 		title = ""
 	}
 	for _, cause := range slices.Sorted(maps.Keys(count)) {
@@ -264,7 +264,7 @@ func writeNotEnforced(w io.Writer, r *checkResult) {
 	}
 }
 
-func formatDetails(details string) string {
+func formatResponseDetails(details string) string {
 	switch {
 	case details == "":
 		return ""
@@ -322,7 +322,7 @@ func (i *requestInfo) attributeRows() [][2]string {
 	return out
 }
 
-func writeStage(w io.Writer, n int, s *stageResult) {
+func writeEvaluationStage(w io.Writer, n int, s *policyStageResult) {
 	name := s.Action
 	if s.DryRun {
 		name += " (dry run)"
@@ -372,19 +372,19 @@ func writeReasons(w io.Writer, reasons []matchReason, matched bool, indent strin
 		case r.Attribute == ruleCountAttribute:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
-			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.Got, r.Wanted)
-		case r.Got == reasontext.UnknownValue:
+			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
+		case r.ActualValue == reasontext.UnknownValue:
 			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
-				"require a known value)", indent, r.Attribute, r.Got, r.Wanted)
-		case r.Got == r.Wanted:
-			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.Got)
-		case strings.HasPrefix(r.Wanted, "not "):
-			fmt.Fprintf(w, "%s%s is %s, which is %s", indent, r.Attribute, r.Got, r.Wanted)
+				"require a known value)", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
+		case r.ActualValue == r.ExpectedValue:
+			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.ActualValue)
+		case strings.HasPrefix(r.ExpectedValue, "not "):
+			fmt.Fprintf(w, "%s%s is %s, which is %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		default:
-			fmt.Fprintf(w, "%s%s is %s, which matches %s", indent, r.Attribute, r.Got, r.Wanted)
+			fmt.Fprintf(w, "%s%s is %s, which matches %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		}
-		if len(r.Fields) > 0 {
-			fmt.Fprintf(w, "   [%s", strings.Join(r.Fields, ", "))
+		if len(r.RuleFields) > 0 {
+			fmt.Fprintf(w, "   [%s", strings.Join(r.RuleFields, ", "))
 			if r.Line > 0 {
 				fmt.Fprintf(w, ", line %d", r.Line)
 			}

@@ -32,7 +32,7 @@ type inputFlags struct {
 	buildOverlays bool
 	// cache is shared between the inputs of a command that reads more than one.
 	// It may be nil.
-	cache *manifest.Cache
+	manifestCache *manifest.ParseCache
 }
 
 func (in *inputFlags) register(c *cobra.Command) {
@@ -56,7 +56,7 @@ func (in *inputFlags) addFileArgs(args []string) { in.files = append(in.files, a
 // noPoliciesError returns the error for a subcommand that needs policies when
 // set has none. The error explains the likely cause.
 func noPoliciesError(set *manifest.Set, subcommand string) error {
-	if len(set.Chains) > 0 {
+	if len(set.FilterChains) > 0 {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
 			"convert them with \"waypoint authz convert\"", subcommand)
 	}
@@ -69,7 +69,7 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 // load reads the input as a single set of resources. With -v, it lists the
 // files and resources that were ignored. It returns an error if the input has
 // several variants and --variant does not choose one.
-func (in *inputFlags) load(cmd *cobra.Command) (*manifest.Set, error) {
+func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	all, err := in.loadVariants(cmd)
 	if err != nil {
 		return nil, err
@@ -87,12 +87,12 @@ func (in *inputFlags) load(cmd *cobra.Command) (*manifest.Set, error) {
 
 // loadVariants reads the input and returns one set of resources for each
 // variant (overlay or environment).
-func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, error) {
+func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.InputVariant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	all, err := manifest.LoadVariants(in.files, manifest.Options{
-		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.cache, Repository: true,
+		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache, SkipUnreadableInput: true,
 		BuildOverlays: in.buildOverlays,
 		Kustomize: func(dir string) ([]byte, error) {
 			b, err := kustomize.Build(dir)
@@ -112,18 +112,18 @@ func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, erro
 // printInputWarnings writes notes and warnings to standard error about the
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
-func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.Variant) {
+func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.InputVariant) {
 	in.matchedExcludes = append(in.matchedExcludes, set.MatchedExcludes...)
-	if set.OmittedCount > 0 && !in.verbose {
+	if set.OmittedInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
-			"valid Kubernetes resources: %d (use -v to list them)\n", set.OmittedCount)
+			"valid Kubernetes resources: %d (use -v to list them)\n", set.OmittedInputCount)
 	}
 	if !in.quiet {
-		in.warnSkipped(cmd, set.Skipped)
+		in.warnSkipped(cmd, set.SkippedInputs)
 	}
 	in.warnDuplicates(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
-		return slices.ContainsFunc(others, func(v manifest.Variant) bool { return v.Dir == dir && v.IsBuiltOverlay })
+		return slices.ContainsFunc(others, func(v manifest.InputVariant) bool { return v.Dir == dir && v.IsBuiltOverlay })
 	})
 	for i, dir := range unbuilt {
 		if i == maxListedItems && !in.verbose {
@@ -135,7 +135,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 			"include it, use `kubectl kustomize %s | waypoint authz … -f -`\n", dir, dir)
 	}
 	if in.verbose {
-		for _, i := range set.Ignored {
+		for _, i := range set.IgnoredInputs {
 			fmt.Fprintln(cmd.ErrOrStderr(), "ignored:", i)
 		}
 	}
@@ -143,8 +143,8 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 
 // loadAndCheck is like load, but also returns an error if an --exclude pattern
 // matched nothing. Commands that have a single input use it.
-func (in *inputFlags) loadAndCheck(cmd *cobra.Command) (*manifest.Set, error) {
-	set, err := in.load(cmd)
+func (in *inputFlags) loadAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
+	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ type targetFlags struct {
 func (c *targetFlags) register(cmd *cobra.Command) {
 	c.cmd = cmd
 	f := cmd.Flags()
-	f.StringVar(&c.For, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
+	f.StringVar(&c.TargetName, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
 		"policies' only target)")
 	f.StringVar(&c.Waypoint, "waypoint", "", "waypoint that serves the target, as NAMESPACE/NAME (default: "+
 		"determined from the input)")
@@ -231,7 +231,7 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 // resolveTarget finds the selected target in set and prints a note for each
 // assumption that it makes.
 func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
-	t, err := set.Target(c.TargetOptions)
+	t, err := set.ResolveTarget(c.TargetOptions)
 	for _, note := range t.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 	}

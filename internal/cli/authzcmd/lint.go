@@ -19,7 +19,7 @@ type lintRun struct {
 	inputFlags
 	disabledRules []string
 	showRules     bool
-	output        string
+	outputFormat  string
 }
 
 func lintCommand() *cobra.Command {
@@ -54,24 +54,24 @@ is invalid or has policies that could not be read.`,
 	r.inputFlags.register(c)
 	c.Flags().StringSliceVar(&r.disabledRules, "disable", nil, "comma-separated lint rules to turn off")
 	c.Flags().BoolVar(&r.showRules, "rules", false, "list the lint rules and exit")
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
+	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
 		"(workflow annotations) or gitlab (Code Quality)")
-	complete.Values(c, "output", "text", "json", "sarif", "github", "gitlab")
+	complete.FlagValues(c, "output", "text", "json", "sarif", "github", "gitlab")
 	var ids []string
 	for _, rule := range lint.Rules() {
 		ids = append(ids, rule.ID)
 	}
-	complete.Values(c, "disable", ids...)
+	complete.FlagValues(c, "disable", ids...)
 	return c
 }
 
 func (r *lintRun) run(cmd *cobra.Command) error {
 	known := lint.Rules()
 	switch {
-	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.output):
-		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.output)
+	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.outputFormat):
+		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.outputFormat)
 	case r.showRules:
-		return listRules(cmd.OutOrStdout(), known)
+		return writeLintRules(cmd.OutOrStdout(), known)
 	}
 	for _, id := range r.disabledRules {
 		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
@@ -83,7 +83,7 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	switch r.output {
+	switch r.outputFormat {
 	case "json":
 		if findings == nil {
 			findings = []lint.Finding{}
@@ -101,10 +101,10 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(findings, isUnreadPolicy) {
+	if slices.ContainsFunc(findings, isSkippedPolicyFinding) {
 		return exitStatus(exitError)
 	}
-	if lint.CountFailing(findings) > 0 {
+	if lint.CountErrorsAndWarnings(findings) > 0 {
 		return exitStatus(exitDenied)
 	}
 	return nil
@@ -122,7 +122,7 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
-	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.SkippedInput) bool {
+	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedInput) bool {
 		return k.Impact != manifest.ImpactNone
 	}))
 	var out []lint.Finding
@@ -130,18 +130,18 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	policies := 0
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
-		for _, f := range lint.Check(v.Set, lint.Options{Disabled: r.disabledRules, SeparateExamples: len(all) > 1}) {
+		for _, f := range lint.Check(v.Set, lint.Options{DisabledRules: r.disabledRules, SeparateExamples: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)
 			}
 		}
 	}
-	if policies == 0 && !slices.ContainsFunc(out, isUnreadPolicy) {
+	if policies == 0 && !slices.ContainsFunc(out, isSkippedPolicyFinding) {
 		return nil, noPoliciesError(all[0].Set, "lint")
 	}
 	if len(all) > 1 {
-		lint.Sort(out)
+		lint.SortFindings(out)
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: the input has %d overlays or environments, and each was checked "+
 			"separately (use --variant to choose one)\n", len(all))
 	}
@@ -149,8 +149,8 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 }
 
 // isUnreadPolicy reports whether a finding is about policies that were skipped.
-func isUnreadPolicy(f lint.Finding) bool {
-	return f.Rule == lint.SkippedRule && f.Severity == lint.Error
+func isSkippedPolicyFinding(f lint.Finding) bool {
+	return f.RuleID == lint.SkippedInputRuleID && f.Severity == lint.Error
 }
 
 func writeFindings(w io.Writer, findings []lint.Finding) {
@@ -173,7 +173,7 @@ func writeFindings(w io.Writer, findings []lint.Finding) {
 	fmt.Fprintln(w, strings.Join(parts, ", "))
 }
 
-func listRules(w io.Writer, rules []lint.Rule) error {
+func writeLintRules(w io.Writer, rules []lint.Rule) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rules {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", r.ID, r.Severity, r.Summary)

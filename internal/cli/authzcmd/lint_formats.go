@@ -99,17 +99,17 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		result := sarifResult{
-			RuleID: f.Rule, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.Rule }),
+			RuleID: f.RuleID, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.RuleID }),
 			Level: severityNames[f.Severity].sarif,
 			Message: sarifText{
-				escapeSARIF(f.Object+": "+f.Text) + ".\n" + escapeSARIF(remedySentence(f)) + ".",
+				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(remedySentence(f)) + ".",
 			},
 			Locations:           make([]sarifLocation, 1),
-			PartialFingerprints: map[string]string{"finding/v1": fingerprint(f)},
+			PartialFingerprints: map[string]string{"finding/v1": findingFingerprint(f)},
 		}
 		at := &result.Locations[0].PhysicalLocation
-		at.ArtifactLocation.URI = (&url.URL{Path: repoRelativePath(f.Place.File)}).String()
-		at.Region.StartLine = max(f.Place.Line, 1)
+		at.ArtifactLocation.URI = (&url.URL{Path: repoRelativePath(f.Location.File)}).String()
+		at.Region.StartLine = max(f.Location.Line, 1)
 		run.Results = append(run.Results, result)
 	}
 	return writeJSON(cmd, sarifLog{
@@ -146,9 +146,9 @@ func repoRelativePath(file string) string {
 
 // fingerprint returns an identifier for f that does not depend on its line
 // number.
-func fingerprint(f *lint.Finding) string {
+func findingFingerprint(f *lint.Finding) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{
-		f.Rule, f.Object, f.Field, f.Text, repoRelativePath(f.Place.File),
+		f.RuleID, f.Object, f.FieldPath, f.Message, repoRelativePath(f.Location.File),
 	}, "\n"))))[:32]
 }
 
@@ -159,8 +159,8 @@ func writeGitHubAnnotations(w io.Writer, findings []lint.Finding) {
 	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
 	for _, f := range findings {
 		fmt.Fprintf(w, "::%s file=%s,line=%d,title=%s::%s\n", severityNames[f.Severity].github,
-			property.Replace(repoRelativePath(f.Place.File)), max(f.Place.Line, 1),
-			property.Replace(f.Rule), message.Replace(f.Object+": "+f.Text+".\n"+remedySentence(&f)+"."))
+			property.Replace(repoRelativePath(f.Location.File)), max(f.Location.Line, 1),
+			property.Replace(f.RuleID), message.Replace(f.Object+": "+f.Message+".\n"+remedySentence(&f)+"."))
 	}
 }
 
@@ -183,10 +183,10 @@ func writeGitLabReport(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		issue := gitLabIssue{
-			Description: f.Object + ": " + f.Text + ". " + remedySentence(f), CheckName: f.Rule,
-			Fingerprint: fingerprint(f), Severity: severityNames[f.Severity].gitlab,
+			Description: f.Object + ": " + f.Message + ". " + remedySentence(f), CheckName: f.RuleID,
+			Fingerprint: findingFingerprint(f), Severity: severityNames[f.Severity].gitlab,
 		}
-		issue.Location.Path, issue.Location.Lines.Begin = repoRelativePath(f.Place.File), max(f.Place.Line, 1)
+		issue.Location.Path, issue.Location.Lines.Begin = repoRelativePath(f.Location.File), max(f.Location.Line, 1)
 		out = append(out, issue)
 	}
 	return writeJSON(cmd, out)

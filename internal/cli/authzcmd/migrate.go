@@ -43,7 +43,7 @@ error.`,
 			}
 			directory = cmp.Or(directory, in.namespace+"-migration")
 			in.addFileArgs(args)
-			if _, err := os.Stat(directory); err == nil && isInside(directory, in.files) {
+			if _, err := os.Stat(directory); err == nil && isUnderAnyRoot(directory, in.files) {
 				return fmt.Errorf("the output directory %s is part of the input; delete the directory or choose "+
 					"another with --output-dir", directory)
 			}
@@ -51,17 +51,17 @@ error.`,
 			if err != nil {
 				return err
 			}
-			differences, err := plan.Compare()
+			differences, err := plan.CompareDecisions()
 			if err != nil {
 				return err
 			}
-			if err := writeFiles(directory, plan.Files); err != nil {
+			if err := writeMigrationFiles(directory, plan.Files); err != nil {
 				return err
 			}
 			steps := migrationSteps(plan, directory)
 			if output == "json" {
 				err = writeJSON(cmd, map[string]any{
-					"differences": append([]migrate.Difference{}, differences...),
+					"differences": append([]migrate.DecisionDifference{}, differences...),
 					"limitations": append([]string{}, plan.Limitations...), "steps": steps,
 				})
 			} else {
@@ -80,12 +80,12 @@ error.`,
 		"name of the waypoint's Gateway, which is generated unless the input has it")
 	c.Flags().StringVar(&directory, "output-dir", "", `directory for the new manifests (default "NAMESPACE-migration")`)
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
-	complete.Values(c, "output", "text", "json")
+	complete.FlagValues(c, "output", "text", "json")
 	return c
 }
 
 // isInside reports whether path is one of the roots or lies below one.
-func isInside(path string, roots []string) bool {
+func isUnderAnyRoot(path string, roots []string) bool {
 	for _, root := range roots {
 		from, err1 := filepath.Abs(root)
 		to, err2 := filepath.Abs(path)
@@ -97,14 +97,14 @@ func isInside(path string, roots []string) bool {
 }
 
 func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.Plan, error) {
-	set, err := in.loadAndCheck(cmd)
+	set, err := in.loadAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if err := requireCompleteInput(set); err != nil {
 		return nil, err
 	}
-	if !set.HasKind("Service", in.namespace) {
+	if !set.HasKindInNamespace("Service", in.namespace) {
 		return nil, fmt.Errorf(
 			"the input has no Service in namespace %s; add the Services, or choose a namespace with -n", in.namespace)
 	}
@@ -138,7 +138,7 @@ func requireCompleteInput(set *manifest.Set) error {
 // writeFiles writes the generated manifests to directory. It writes nothing and
 // returns an error if a file already exists with different contents, because
 // the user may have edited it.
-func writeFiles(directory string, files []migrate.File) error {
+func writeMigrationFiles(directory string, files []migrate.File) error {
 	for _, f := range files {
 		path := filepath.Join(directory, f.Name)
 		old, err := os.ReadFile(path)
@@ -187,7 +187,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 				kubectl("rollout", "status", "-n", namespace, "deployment/"+plan.Waypoint))
 		case migrate.ZtunnelFile:
 			add("Allow the waypoint ("+plan.WaypointIdentity+") to connect to the pods.", apply)
-		case migrate.StrictFile:
+		case migrate.DenyDirectAccessFile:
 			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have "+
 				"sidecars, so run the next steps immediately.", apply)
 		}
@@ -202,9 +202,9 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 		kubectl("label", "--overwrite", "namespace", namespace, "istio.io/dataplane-mode=ambient", "istio-injection-",
 			"istio.io/rev-"),
 		kubectl("rollout", "restart", "-n", namespace, "deployment,statefulset,daemonset"))
-	if len(plan.Replaced) > 0 {
+	if len(plan.ReplacedResources) > 0 {
 		args := []string{"delete", "-n", namespace}
-		for _, o := range plan.Replaced {
+		for _, o := range plan.ReplacedResources {
 			args = append(args, strings.ToLower(o.Kind)+".security.istio.io/"+o.Name)
 		}
 		add("When no pod has a sidecar any more, delete the old resources.", kubectl(args...))
@@ -212,7 +212,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 	return steps
 }
 
-func writeMigration(w io.Writer, plan *migrate.Plan, differences []migrate.Difference, steps []migrationStep) {
+func writeMigration(w io.Writer, plan *migrate.Plan, differences []migrate.DecisionDifference, steps []migrationStep) {
 	if len(differences) == 0 {
 		fmt.Fprintln(w, "No decision changes.")
 	} else {

@@ -34,14 +34,14 @@ warns that its result may be incomplete.`,
 			if len(namespaces) == 0 {
 				return errors.New("no namespace specified; use -n")
 			}
-			history, err := server.readHistory(cmd, namespaces, since)
+			history, err := server.readCallHistory(cmd, namespaces, since)
 			if err != nil {
 				return err
 			}
-			if err := traffic.WriteCalls(cmd.OutOrStdout(), history.Window, history.Calls); err != nil {
+			if err := traffic.WriteCalls(cmd.OutOrStdout(), history.ObservationWindow, history.Calls); err != nil {
 				return err
 			}
-			writeWindowWarnings(cmd.ErrOrStderr(), history.Window)
+			writeWindowWarnings(cmd.ErrOrStderr(), history.ObservationWindow)
 			switch {
 			case len(history.Warnings) > 0:
 				return errors.New("the list of calls may be incomplete")

@@ -23,7 +23,7 @@ func tempFile(t *testing.T, name, text string) string {
 	return path
 }
 
-func expectAuthz(t *testing.T, code int, want string, args ...string) string {
+func expectAuthzOutput(t *testing.T, code int, want string, args ...string) string {
 	t.Helper()
 	out, got := runAuthz(t, args...)
 	if got != code || !strings.Contains(out, want) {
@@ -49,32 +49,32 @@ func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 	url := "--prometheus=" + server.URL + "/prom/"
 	ca := "--ca-file=" + tempFile(t, "ca.pem",
 		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
-	expectAuthz(t, 2, "unknown authority", "observe", "-n", "shop", url)
-	expectAuthz(t, 2, "status 401", "observe", "-n", "shop", url, ca)
-	expectAuthz(t, 2, "more than 36000 steps", "observe", "-n", "shop", url, "--since", "10y")
+	expectAuthzOutput(t, 2, "unknown authority", "observe", "-n", "shop", url)
+	expectAuthzOutput(t, 2, "status 401", "observe", "-n", "shop", url, ca)
+	expectAuthzOutput(t, 2, "more than 36000 steps", "observe", "-n", "shop", url, "--since", "10y")
 	var token string
 	for _, text := range []string{"secret", "\ufeffsecret\r\n", "\xff\xfes\x00e\x00c\x00r\x00e\x00t\x00"} {
 		token = "--bearer-token-file=" + tempFile(t, "token", text)
-		expectAuthz(t, 2, `"warnings":["a store is down"]`, "observe", "-n", "shop", "--since", "1h", url, ca, token)
+		expectAuthzOutput(t, 2, `"warnings":["a store is down"]`, "observe", "-n", "shop", "--since", "1h", url, ca, token)
 	}
 	mesh := tempFile(t, "mesh.yaml", waypointMeshYAML+allowOnlyWaypointYAML)
-	expectAuthz(t, 2, `Prometheus warned "a store is down"`, "ready", "-f", mesh, "--stable-for", "1h", url, ca, token)
+	expectAuthzOutput(t, 2, `Prometheus warned "a store is down"`, "ready", "-f", mesh, "--stable-for", "1h", url, ca, token)
 }
 
 func TestSuggestReadsObservedCalls(t *testing.T) {
 	const window = `{"format":"gowaypoint.calls/v1","kind":"window","namespaces":["shop"]}` + "\n"
 	const call = `{"format":"gowaypoint.calls/v1","kind":"call","reporter":"waypoint","protocol":"http","source":"cluster.local/ns/web/sa/front",` +
 		`"namespace":"shop","service":"cart.shop.svc.cluster.local","count":7,"addedLater":true}` + "\n"
-	want := expectAuthz(t, 0, "7 requests from 1 client", "suggest", tempFile(t, "calls.jsonl", window+call))
+	want := expectAuthzOutput(t, 0, "7 requests from 1 client", "suggest", tempFile(t, "calls.jsonl", window+call))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(window+call, ""), "\x00") + "\x00"
 	indented := strings.NewReplacer("{", "{\n  ", `,"`, ",\n  \"", "}", "\n}").Replace(window + call)
 	for _, text := range []string{
 		call, "\ufeff" + window + call, strings.ReplaceAll(window+call, "\n", "\r\n"), indented, utf16,
 	} {
-		expectAuthz(t, 0, want, "suggest", tempFile(t, "calls.jsonl", text))
+		expectAuthzOutput(t, 0, want, "suggest", tempFile(t, "calls.jsonl", text))
 	}
-	expectAuthz(t, 2, "no calls were observed", "suggest", tempFile(t, "calls.jsonl", window))
-	expectAuthz(t, 2, `unsupported format "gowaypoint.calls/v2"`, "suggest",
+	expectAuthzOutput(t, 2, "no calls were observed", "suggest", tempFile(t, "calls.jsonl", window))
+	expectAuthzOutput(t, 2, `unsupported format "gowaypoint.calls/v2"`, "suggest",
 		tempFile(t, "calls.jsonl", call+strings.Replace(call, "v1", "v2", 1)))
 }
 
@@ -113,16 +113,16 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 	log := tempFile(t, "access.log", strings.Repeat(line("GET"), 50)+line("POST"))
 	for waypoint, direct := range map[string]int{"waypoint": 1, "none": 0} {
 		input := tempFile(t, "mesh.yaml", fmt.Sprintf(mesh, waypoint))
-		policies := tempFile(t, "policies.yaml", expectAuthz(t, 0, "", "suggest", "-f", input, log))
+		policies := tempFile(t, "policies.yaml", expectAuthzOutput(t, 0, "", "suggest", "-f", input, log))
 		check := func(code int, target, port, client string) {
 			t.Helper()
-			expectAuthz(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port", port, "--method",
+			expectAuthzOutput(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port", port, "--method",
 				"POST", "--path", "/cart", "--source", "cluster.local/ns/shop/sa/"+client)
 		}
 		check(0, "Service/shop/cart", "80", "front")
 		check(1, "Service/shop/cart", "81", "front")
 		check(1, "Service/shop/cart", "80", "finished")
 		check(direct, "Deployment/shop/cart", "8080", "front")
-		expectAuthz(t, 0, "51 allowed", "replay", "-f", input, "-f", policies, log)
+		expectAuthzOutput(t, 0, "51 allowed", "replay", "-f", input, "-f", policies, log)
 	}
 }

@@ -18,14 +18,14 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.TCP {
 		return
 	}
-	at := slices.Index(normalizationModes, q.evalCtx.pathNormalization)
-	for _, mode := range normalizationModes[at+1:] {
-		o, err := manifest.ParseNormalization(mode)
+	at := slices.Index(pathNormalizationModes, q.evalCtx.pathNormalization)
+	for _, mode := range pathNormalizationModes[at+1:] {
+		o, err := manifest.ParsePathNormalization(mode)
 		if err != nil {
 			continue
 		}
-		if r, err := q.Request(o); err == nil && r.Path != out.Request.Path &&
-			q.warnIfDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+		if r, err := q.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
+			q.warnIfReinterpretedDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -34,8 +34,8 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	}
 	other := *q
 	other.Path = lenientPath(out.Request.Path)
-	if r, err := other.Request(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnIfDenied(out, r,
+	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
+		q.warnIfReinterpretedDenied(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
@@ -43,8 +43,8 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 // warnIfDenied adds a warning to out if the policies deny r, which is the
 // request with its path interpreted differently. It reports whether it added
 // the warning.
-func (q *checkRun) warnIfDenied(out *checkResult, r *authz.Request, advice string) bool {
-	d := q.evalCtx.chain.Decide(r)
+func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request, advice string) bool {
+	d := q.evalCtx.authzChain.Decide(r)
 	if d.Allowed {
 		return false
 	}

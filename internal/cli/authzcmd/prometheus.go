@@ -24,7 +24,7 @@ import (
 // prometheusFlags holds the flags of the commands that query Prometheus.
 type prometheusFlags struct {
 	url, tokenFile, caFile string
-	step                   model.Duration
+	queryStep              model.Duration
 }
 
 // queryTimeout is the HTTP timeout for a Prometheus query. It exceeds
@@ -35,31 +35,31 @@ const queryTimeout = 3 * time.Minute
 func (p *prometheusFlags) register(c *cobra.Command) {
 	// A step of 15 minutes covers many scrapes, so a restart of Prometheus does
 	// not appear as a gap.
-	p.step = model.Duration(15 * time.Minute)
+	p.queryStep = model.Duration(15 * time.Minute)
 	f := c.Flags()
 	f.StringVar(&p.url, "prometheus", "",
 		"URL of a Prometheus-compatible server, such as http://localhost:9090 (required)")
 	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
 	f.StringVar(&p.caFile, "ca-file", "",
 		"PEM file with the CA certificates that verify the server (default: the system's)")
-	f.Var(&p.step, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
+	f.Var(&p.queryStep, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
 		"metrics")
 }
 
 // readHistory queries Prometheus for the calls to the given namespaces during
 // the period since. It prints its progress to standard error.
-func (p *prometheusFlags) readHistory(
+func (p *prometheusFlags) readCallHistory(
 	cmd *cobra.Command, namespaces []string, since model.Duration,
-) (*observe.History, error) {
+) (*observe.CallHistory, error) {
 	server, err := p.newClient()
 	if err != nil {
 		return nil, err
 	}
 	defer server.Client.CloseIdleConnections()
 	lastPercent := 0
-	return observe.Read(cmd.Context(), server, observe.Options{
-		Namespaces: namespaces, Now: time.Now(), Since: time.Duration(since), Step: time.Duration(p.step),
-		Progress: func(percent int) {
+	return observe.ReadCallHistory(cmd.Context(), server, observe.HistoryOptions{
+		Namespaces: namespaces, Now: time.Now(), Since: time.Duration(since), Step: time.Duration(p.queryStep),
+		OnProgress: func(percent int) {
 			if percent < 100 && percent >= lastPercent+20 {
 				lastPercent = percent
 				fmt.Fprintf(cmd.ErrOrStderr(), "reading metrics: %d%%\n", percent)
@@ -113,7 +113,7 @@ func readCredential(name string) ([]byte, error) {
 
 // writeWindowWarnings writes the reasons why the calls observed in window may
 // be incomplete: warnings from Prometheus and gaps in the metrics.
-func writeWindowWarnings(w io.Writer, window traffic.Window) {
+func writeWindowWarnings(w io.Writer, window traffic.ObservationWindow) {
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)
 	}

@@ -21,10 +21,10 @@ import (
 // A readyRun holds the flags of one run of "waypoint authz ready".
 type readyRun struct {
 	inputFlags
-	prometheus       prometheusFlags
-	stableFor, since model.Duration
-	ignoreCronJobs   []string
-	target, output   string
+	prometheus                prometheusFlags
+	stableFor, lookbackPeriod model.Duration
+	ignoreCronJobs            []string
+	target, outputFormat      string
 }
 
 func readyCommand() *cobra.Command {
@@ -51,24 +51,24 @@ and otherwise 1.`,
 	r.prometheus.register(c)
 	f := c.Flags()
 	f.Var(&r.stableFor, "stable-for", "required period with no missing metrics and no new callers")
-	f.Var(&r.since, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
+	f.Var(&r.lookbackPeriod, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
 	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
 		"Services, as NAMESPACE/NAME (repeatable)")
 	f.StringVar(&r.target, "for", "", "check only this Service, as Service/NAMESPACE/NAME")
-	f.StringVarP(&r.output, "output", "o", "text", "output format: text or json")
-	complete.Values(c, "output", "text", "json")
+	f.StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
+	complete.FlagValues(c, "output", "text", "json")
 	return c
 }
 
 func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
-	r.since = cmp.Or(r.since, 2*r.stableFor)
+	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.stableFor)
 	switch {
-	case r.output != "text" && r.output != "json":
-		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
-	case r.stableFor < r.prometheus.step:
-		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.step)
-	case r.since < r.stableFor+r.prometheus.step:
+	case r.outputFormat != "text" && r.outputFormat != "json":
+		return fmt.Errorf("invalid --output %q: must be text or json", r.outputFormat)
+	case r.stableFor < r.prometheus.queryStep:
+		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.queryStep)
+	case r.lookbackPeriod < r.stableFor+r.prometheus.queryStep:
 		return errors.New(
 			"--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
@@ -83,47 +83,47 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readHistory(cmd, observe.Namespaces(policies.Set), r.since)
+	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesToQuery(policies.Set), r.lookbackPeriod)
 	if err != nil {
 		return err
 	}
-	check := observe.Check{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
+	check := observe.ReadinessCheck{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
 	results, unprotected := check.Run(history)
 	if r.target != "" {
-		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.Target != r.target }),
+		results, unprotected = slices.DeleteFunc(results, func(x observe.ReadinessResult) bool { return x.Target != r.target }),
 			nil
 	}
 	if len(results) == 0 {
 		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
 	}
 	notes := []string{fmt.Sprintf("This check does not see callers that were idle for the last %s. It can also "+
-		"miss calls that a proxy pod handled just before the pod was replaced.", r.since)}
+		"miss calls that a proxy pod handled just before the pod was replaced.", r.lookbackPeriod)}
 	if len(unprotected) > 0 {
 		notes = append(notes, "No policy applies to "+strings.Join(unprotected, ", ")+".")
 	}
-	if r.output == "json" {
+	if r.outputFormat == "json" {
 		err = writeJSON(cmd, map[string]any{
 			"services": results, "unprotected": append([]string{}, unprotected...), "notes": notes,
 		})
 	} else {
 		writeReadiness(cmd.OutOrStdout(), results, notes)
 	}
-	has := func(s observe.Status) bool {
-		return slices.ContainsFunc(results, func(x observe.Result) bool { return x.Status == s })
+	has := func(s observe.ReadinessStatus) bool {
+		return slices.ContainsFunc(results, func(x observe.ReadinessResult) bool { return x.Status == s })
 	}
 	switch {
 	case err != nil:
 		return err
-	case has(observe.CannotTell):
+	case has(observe.Undetermined):
 		return exitStatus(exitError)
-	case has(observe.NotYet):
+	case has(observe.NotReadyYet):
 		return exitStatus(exitDenied)
 	}
 	return nil
 }
 
 func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
-	set, err := r.loadAndCheck(cmd)
+	set, err := r.loadAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "ready")
 	}
-	observe.EnforceAll(set)
+	observe.RemoveDryRunAnnotations(set)
 	p := &traffic.Replayer{Set: set}
 	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err
@@ -141,10 +141,10 @@ func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
 	return p, p.Validate()
 }
 
-func writeReadiness(w io.Writer, results []observe.Result, notes []string) {
+func writeReadiness(w io.Writer, results []observe.ReadinessResult, notes []string) {
 	for _, result := range results {
 		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status,
-			quoteIfUnprintable(result.Target), result.Callers)
+			quoteIfUnprintable(result.Target), result.AllowedCallerCount)
 		for _, reason := range result.Reasons {
 			fmt.Fprintf(w, "             %s\n", quoteIfUnprintable(reason.Message))
 		}

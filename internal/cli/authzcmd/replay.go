@@ -20,26 +20,26 @@ import (
 type replayRun struct {
 	inputFlags
 	targetFlags
-	logFlags
-	beforeFiles       []string
-	pathNormalization string
-	pods              string
-	output            string
+	accessLogFlags
+	baselinePolicyFiles []string
+	pathNormalization   string
+	podsFlag            string
+	outputFormat        string
 }
 
 // A replayResult is the result of "waypoint authz replay" and defines its JSON
 // output.
 type replayResult struct {
-	*traffic.Report
+	*traffic.ReplayReport
 	// NotDecided counts the requests that could not be evaluated, keyed by the
 	// reason.
 	NotDecided    map[string]int `json:"notDecided,omitempty"`
-	Lines         int            `json:"lines"`
+	LogLineCount  int            `json:"lines"`
 	UnparsedLines int            `json:"unread"`
 	Notes         []string       `json:"notes,omitempty"`
 	// DryRun is the report that would result if the dry-run policies were
 	// enforced. Its groups are the requests whose decision would change.
-	DryRun *traffic.Report `json:"dryRun,omitempty"`
+	DryRun *traffic.ReplayReport `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
@@ -76,19 +76,19 @@ if some are denied, changed or undecided, 2 on an error.`,
 	}
 	r.inputFlags.register(c)
 	r.targetFlags.register(c)
-	r.logFlags.register(c)
-	c.Flags().StringArrayVar(&r.beforeFiles, "before", nil, "file or directory with the previous policies to compare "+
+	r.accessLogFlags.register(c)
+	c.Flags().StringArrayVar(&r.baselinePolicyFiles, "before", nil, "file or directory with the previous policies to compare "+
 		"against (repeatable)")
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text or json")
-	complete.Values(c, "output", "text", "json")
+	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
+	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
+	complete.FlagValues(c, "output", "text", "json")
 	return c
 }
 
 func (r *replayRun) run(cmd *cobra.Command, files []string) error {
-	if r.output != "text" && r.output != "json" {
-		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
+	if r.outputFormat != "text" && r.outputFormat != "json" {
+		return fmt.Errorf("invalid --output %q: must be text or json", r.outputFormat)
 	}
 	if err := r.targetFlags.parseIstioVersion(); err != nil {
 		return err
@@ -98,9 +98,9 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	var before *traffic.Replayer
-	if len(r.beforeFiles) > 0 {
+	if len(r.baselinePolicyFiles) > 0 {
 		old := r.inputFlags
-		old.files = r.beforeFiles
+		old.files = r.baselinePolicyFiles
 		if before, err = r.loadPolicies(cmd, old); err != nil {
 			return err
 		}
@@ -112,23 +112,23 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
-	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
+	out := replayResult{ReplayReport: &traffic.ReplayReport{}, NotDecided: map[string]int{}}
 	var enforced *traffic.Replayer
 	if set := after.Set.WithDryRunsEnforced(); set != nil {
 		enforced = &traffic.Replayer{
 			Set: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
 			PathOptions: after.PathOptions,
 		}
-		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
+		out.DryRun = &traffic.ReplayReport{Groups: []*traffic.RequestGroup{}}
 	}
 	others := 0
 	called := map[istio.Object]bool{} // the zero Object is an unknown target
-	stats, err := r.logFlags.readLogs(cmd, files, func(e *traffic.Entry) error {
+	stats, err := r.accessLogFlags.readLogs(cmd, files, func(e *traffic.LogEntry) error {
 		if !after.IsForTarget(e) {
 			others++
 			return nil
 		}
-		if len(after.Set.Skipped) > 0 || before != nil && len(before.Set.Skipped) > 0 {
+		if len(after.Set.SkippedInputs) > 0 || before != nil && len(before.Set.SkippedInputs) > 0 {
 			o, _ := e.ServiceObject()
 			called[o] = true
 		}
@@ -162,27 +162,27 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if others == stats.Entries {
-		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
+	if others == stats.EntryCount {
+		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.TargetName)
 	}
 	out.SortGroups()
 	if out.DryRun != nil {
 		out.DryRun.SortGroups()
 	}
-	targets := parseTargetFlag(r.For, r.namespace)
-	if r.For == "" && !called[istio.Object{}] {
+	targets := parseTargetFlag(r.TargetName, r.namespace)
+	if r.TargetName == "" && !called[istio.Object{}] {
 		targets = slices.Collect(maps.Keys(called))
 	}
 	out.SkippedInput = skippedInputFor(after.Set, targets...)
 	if before != nil {
 		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Set, targets...)...)
 	}
-	out.Lines, out.UnparsedLines, out.Notes = stats.Lines, stats.UnparsedLines, after.Notes
+	out.LogLineCount, out.UnparsedLines, out.Notes = stats.LineCount, stats.UnparsedLines, after.Notes
 	if others > 0 {
 		out.Notes = append(out.Notes,
-			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
+			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))
 	}
-	if r.output == "json" {
+	if r.outputFormat == "json" {
 		if err := writeJSON(cmd, out); err != nil {
 			return err
 		}
@@ -206,14 +206,14 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 // loadPolicies loads and validates the policies that in selects, which are
 // either the current policies or those of --before.
 func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
-	set, err := in.load(cmd)
+	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "replay")
 	}
-	flags := evalFlags{pods: r.pods}
+	flags := evalFlags{podsFlag: r.podsFlag}
 	p := &traffic.Replayer{Set: set, TargetOptions: r.TargetOptions}
 	p.TargetOptions.Namespace = in.namespace
 	if p.DefaultPodMode, err = flags.podMode(); err != nil {
@@ -230,14 +230,14 @@ func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Re
 const maxGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {
-	total := r.Allowed + r.Denied + r.Unknown
+	total := r.AllowedCount + r.DeniedCount + r.UnknownCount
 	word := "requests"
 	if total == 1 {
 		word = "request"
 	}
-	fmt.Fprintf(w, "%d %s: %d allowed, %d denied", total, word, r.Allowed, r.Denied)
-	if r.Unknown > 0 {
-		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.Unknown)
+	fmt.Fprintf(w, "%d %s: %d allowed, %d denied", total, word, r.AllowedCount, r.DeniedCount)
+	if r.UnknownCount > 0 {
+		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.UnknownCount)
 	}
 	fmt.Fprintln(w)
 	if compared && len(r.Groups) == 0 {
@@ -252,15 +252,15 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 			fmt.Fprintf(w, "\nand %d requests in other groups (use -o json to see more)\n", rest)
 			break
 		}
-		writeGroup(w, g)
+		writeRequestGroup(w, g)
 	}
-	if !compared && r.Allowed > 0 {
+	if !compared && r.AllowedCount > 0 {
 		fmt.Fprintln(w, "\nAllowed by")
-		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int {
-			return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b))
+		by := slices.SortedFunc(maps.Keys(r.AllowedCountByRule), func(a, b string) int {
+			return cmp.Or(cmp.Compare(r.AllowedCountByRule[b], r.AllowedCountByRule[a]), cmp.Compare(a, b))
 		})
 		for _, rule := range by[:min(len(by), maxGroupsShown)] {
-			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
+			fmt.Fprintf(w, "%6d  %s\n", r.AllowedCountByRule[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
 				"is no ALLOW policy"))
 		}
 	}
@@ -284,23 +284,23 @@ func (r *replayResult) writeDryRun(w io.Writer) {
 		fmt.Fprintln(w, "\nEnforcing the dry-run policies would change no decision")
 		return
 	}
-	fmt.Fprintf(w, "\nIf the dry-run policies were enforced: %d allowed, %d denied", d.Allowed, d.Denied)
-	if d.Unknown > 0 {
-		fmt.Fprintf(w, ", %d undecided", d.Unknown)
+	fmt.Fprintf(w, "\nIf the dry-run policies were enforced: %d allowed, %d denied", d.AllowedCount, d.DeniedCount)
+	if d.UnknownCount > 0 {
+		fmt.Fprintf(w, ", %d undecided", d.UnknownCount)
 	}
 	fmt.Fprintln(w)
 	for _, g := range d.Groups[:min(len(d.Groups), maxGroupsShown)] {
-		writeGroup(w, g)
+		writeRequestGroup(w, g)
 	}
 	if len(d.Groups) > maxGroupsShown {
 		fmt.Fprintln(w, "\nand more groups (use -o json to see them)")
 	}
 }
 
-func writeGroup(w io.Writer, g *traffic.Group) {
+func writeRequestGroup(w io.Writer, g *traffic.RequestGroup) {
 	change := string(g.Decision)
-	if g.Before != "" {
-		change = string(g.Before) + " -> " + change
+	if g.PreviousDecision != "" {
+		change = string(g.PreviousDecision) + " -> " + change
 	}
 	description := "a connection"
 	if g.FromMetrics {

@@ -27,7 +27,7 @@ type requestFlags struct {
 
 func (r *requestFlags) register(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&r.Source, "source", "", "client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
+	f.StringVar(&r.ClientIdentity, "source", "", "client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
 		"without an identity)")
 	f.StringVar(&r.Method, "method", "GET", "HTTP method")
 	f.StringVar(&r.Path, "path", "/", "request path as the client sends it, including any query string")
@@ -46,7 +46,7 @@ func (r *requestFlags) register(c *cobra.Command) {
 }
 
 // httpFlags are the names of the flags that apply only to HTTP requests.
-var httpFlags = []string{"method", "path", "host", "scheme", "header", "jwt"}
+var httpOnlyFlagNames = []string{"method", "path", "host", "scheme", "header", "jwt"}
 
 // parseRequest validates the flags and fills in r.Query. It does not parse the
 // JWT, which happens during authentication.
@@ -79,7 +79,7 @@ func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 		errs = append(errs, invalidPathError(r.Path))
 	}
 	if tcp {
-		for _, flag := range httpFlags {
+		for _, flag := range httpOnlyFlagNames {
 			if c.Flags().Changed(flag) {
 				errs = append(errs,
 					fmt.Errorf("--%s cannot be used with --tcp because it applies only to HTTP requests", flag))
@@ -107,9 +107,9 @@ var identityPattern = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 // probably a mistake. The request is still evaluated with these values.
 func (r *requestFlags) requestWarnings() []string {
 	var out []string
-	if id := strings.TrimPrefix(r.Source, spiffePrefix); id != "" && !identityPattern.MatchString(id) {
+	if id := strings.TrimPrefix(r.ClientIdentity, spiffePrefix); id != "" && !identityPattern.MatchString(id) {
 		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected <trust "+
-			"domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.Source))
+			"domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.ClientIdentity))
 	}
 	if strings.ContainsAny(r.Host, "/ ") {
 		out = append(out, fmt.Sprintf("--host %s is not a valid host; expected a hostname or IP address with an "+

@@ -21,10 +21,10 @@ type checkResult struct {
 	Reason string `json:"because"`
 	// Status is the HTTP status with which the request is denied or rejected.
 	// It is 0 for a denied TCP connection, which is closed instead.
-	Status int `json:"status,omitempty"`
+	HTTPStatus int `json:"status,omitempty"`
 	// Details is the response code details or the connection termination
 	// details that the proxy logs.
-	Details string `json:"details,omitempty"`
+	ResponseCodeDetails string `json:"details,omitempty"`
 	// Policy is the rule that made the decision, or nil if no rule matched.
 	Policy *policyRef `json:"policy,omitempty"`
 	// ClosestRule is the rule that is closest to allowing the request, if no
@@ -50,16 +50,16 @@ type checkResult struct {
 	DecidedBy *proxyInfo `json:"by,omitempty"`
 	// Possibilities lists the decision for each case that the input leaves
 	// open.
-	Possibilities []possibleDecision `json:"possibilities,omitempty"`
+	PossibleDecisions []possibleDecision `json:"possibilities,omitempty"`
 
 	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
 	// result at each proxy on the path, if there are several.
-	Proxies []proxyResult `json:"way,omitempty"`
-	Stages  []stageResult `json:"stages,omitempty"`
+	Proxies []proxyResult       `json:"way,omitempty"`
+	Stages  []policyStageResult `json:"stages,omitempty"`
 	// NotEnforced lists the policies, or single rules of policies, that do not
 	// apply to the request.
-	NotEnforced []unappliedPolicy `json:"notEnforcedHere,omitempty"`
-	Enforcement []enforcement     `json:"enforcement,omitempty"`
+	NotEnforced []unappliedPolicy   `json:"notEnforcedHere,omitempty"`
+	Enforcement []policyEnforcement `json:"enforcement,omitempty"`
 }
 
 // decisionDepends is the decision reported when the input is not enough to
@@ -90,11 +90,11 @@ type possibleDecision struct {
 // A proxyResult is the decision of one proxy on the request path. For a proxy
 // after a denial, it is the decision that the proxy would have made.
 type proxyResult struct {
-	Proxy    proxyInfo     `json:"by"`
-	Decision string        `json:"verdict"`
-	Reason   string        `json:"because"`
-	Request  requestInfo   `json:"request"` // as this proxy sees it
-	Stages   []stageResult `json:"stages,omitempty"`
+	Proxy    proxyInfo           `json:"by"`
+	Decision string              `json:"verdict"`
+	Reason   string              `json:"because"`
+	Request  requestInfo         `json:"request"` // as this proxy sees it
+	Stages   []policyStageResult `json:"stages,omitempty"`
 }
 
 // A policyRef identifies a rule of a policy and its location in the input.
@@ -125,7 +125,7 @@ func (p *policyRef) shortString() string {
 		s += ", " + p.Rule
 	}
 	if p.File != "" {
-		s += " (" + manifest.Place{File: p.File, Line: p.Line}.String() + ")"
+		s += " (" + manifest.SourceLocation{File: p.File, Line: p.Line}.String() + ")"
 	}
 	return s
 }
@@ -163,7 +163,7 @@ type requestInfo struct {
 // A stageResult is the result of one evaluation stage, which covers the
 // policies of one action. Stages are listed in the order in which a waypoint
 // evaluates them.
-type stageResult struct {
+type policyStageResult struct {
 	Action   string       `json:"action"`
 	Provider string       `json:"provider,omitempty"`
 	DryRun   bool         `json:"dryRun,omitempty"`
@@ -186,14 +186,14 @@ type ruleResult struct {
 // If AnyOf is set, it instead lists alternatives, any one of which would
 // satisfy the rule.
 type matchReason struct {
-	Attribute string `json:"attribute,omitempty"`
-	Wanted    string `json:"wanted,omitempty"`
-	Got       string `json:"got,omitempty"`
+	Attribute     string `json:"attribute,omitempty"`
+	ExpectedValue string `json:"wanted,omitempty"`
+	ActualValue   string `json:"got,omitempty"`
 	// Fields are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
-	Fields []string        `json:"fields,omitempty"`
-	Line   int             `json:"line,omitempty"`
-	AnyOf  [][]matchReason `json:"anyOf,omitempty"`
+	RuleFields []string        `json:"fields,omitempty"`
+	Line       int             `json:"line,omitempty"`
+	AnyOf      [][]matchReason `json:"anyOf,omitempty"`
 }
 
 type unappliedPolicy struct {
@@ -223,12 +223,12 @@ func (s *evalContext) newPolicyRef(name string, source authz.Source, action stri
 		Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule),
 		Provider: source.Provider,
 	}
-	if object := s.set.Policy(source.Namespace, source.Name); object != nil {
+	if object := s.manifests.Policy(source.Namespace, source.Name); object != nil {
 		field := "spec." + p.Rule
 		if len(object.Spec.GetRules()) == 0 {
 			p.Rule, field = "", "spec"
 		}
-		place := object.PlaceOf(field)
+		place := object.FieldLocation(field)
 		p.File, p.Line = place.File, place.Line
 	}
 	return p
@@ -250,31 +250,31 @@ func (p *ruleResult) allowsNothing() bool {
 
 // matchReasons converts list to AuthorizationPolicy terms and adds the fields
 // of the rule that each reason originates from.
-func (s *evalContext) matchReasons(source authz.Source, list []authz.Reason) []matchReason {
+func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
 	var out []matchReason
 	for _, r := range list {
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []matchReason{{Attribute: ruleCountAttribute, Wanted: "at least 1", Got: "0"}}
+			return []matchReason{{Attribute: ruleCountAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
 			var any [][]matchReason
 			for _, alternative := range r.AnyOf {
-				any = append(any, s.matchReasons(source, alternative))
+				any = append(any, s.convertMatchReasons(source, alternative))
 			}
 			out = append(out, matchReason{AnyOf: any})
 			continue
 		}
 		one := matchReason{
-			Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted),
-			Got: reasontext.FormatActual(r.Attribute, r.Got),
+			Attribute: reasontext.AttributeName(r.Attribute), ExpectedValue: reasontext.FormatExpected(r.Attribute, r.Wanted),
+			ActualValue: reasontext.FormatActual(r.Attribute, r.Got),
 		}
-		if object := s.set.Policy(source.Namespace, source.Name); object != nil &&
+		if object := s.manifests.Policy(source.Namespace, source.Name); object != nil &&
 			source.Rule < len(object.Spec.GetRules()) {
-			one.Fields = fieldsForReason(object.Spec.GetRules()[source.Rule], one.Attribute, one.Wanted)
-			if len(one.Fields) > 0 {
-				one.Line = object.PlaceOf(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.Fields[0])).Line
+			one.RuleFields = fieldsForReason(object.Spec.GetRules()[source.Rule], one.Attribute, one.ExpectedValue)
+			if len(one.RuleFields) > 0 {
+				one.Line = object.FieldLocation(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.RuleFields[0])).Line
 			}
 		}
 		out = append(out, one)

@@ -13,7 +13,7 @@ import (
 )
 
 func suggestCommand() *cobra.Command {
-	var l logFlags
+	var l accessLogFlags
 	var in inputFlags
 	var target, output string
 	var minCount int
@@ -60,11 +60,11 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadAndCheck(cmd); err != nil {
+				if s.Mesh, err = in.loadAndCheckExcludes(cmd); err != nil {
 					return err
 				}
 			}
-			stats, err := l.readLogs(cmd, files, func(e *traffic.Entry) error {
+			stats, err := l.readLogs(cmd, files, func(e *traffic.LogEntry) error {
 				s.Add(e)
 				return nil
 			})
@@ -106,6 +106,6 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 	c.Flags().BoolVar(&dryRun, "dry-run", false,
 		"annotate the policies with istio.io/dry-run, so that they are not enforced")
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
-	complete.Values(c, "output", "text", "json")
+	complete.FlagValues(c, "output", "text", "json")
 	return c
 }

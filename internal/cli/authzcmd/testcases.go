@@ -20,10 +20,10 @@ import (
 type testRun struct {
 	inputFlags
 	targetFlags
-	pathNormalization, pods string
-	junitFile               string
-	minCoverage             float64
-	set                     *manifest.Set
+	pathNormalization, podsFlag string
+	junitFile                   string
+	minCoverage                 float64
+	manifests                   *manifest.Set
 }
 
 func testCommand() *cobra.Command {
@@ -69,14 +69,14 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	r.inputFlags.register(c)
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
+	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
 	c.Flags().StringVar(&r.junitFile, "junit", "", "write the results to this file as JUnit XML")
 	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if coverage is below this percentage; each "+
 		"pairing of a 'from' and a 'to' entry in a rule counts once")
 	return c
 }
 
-const podsHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
+const podsFlagHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
 
 const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES " +
 	"(default: from " +
@@ -90,33 +90,33 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if r.set, err = r.loadAndCheck(cmd); err != nil {
+	if r.manifests, err = r.loadAndCheckExcludes(cmd); err != nil {
 		return err
 	}
-	if len(r.set.Policies) == 0 {
-		return noPoliciesError(r.set, "test")
+	if len(r.manifests.Policies) == 0 {
+		return noPoliciesError(r.manifests, "test")
 	}
-	paths, err := normalizationOptions(r.set, r.pathNormalization)
+	paths, err := normalizationOptions(r.manifests, r.pathNormalization)
 	if err != nil {
 		return err
 	}
 	r.Namespace = r.namespace
-	pods, err := (&evalFlags{pods: r.pods}).podMode()
+	pods, err := (&evalFlags{podsFlag: r.podsFlag}).podMode()
 	if err != nil {
 		return err
 	}
 	against := policytest.Environment{
-		Set: r.set, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
+		Set: r.manifests, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
 	}
 	result, err := against.Run(cases)
 	if err != nil {
 		return err
 	}
-	skipped := skippedInputFor(r.set, r.caseTargets(cases)...)
+	skipped := skippedInputFor(r.manifests, r.caseTargets(cases)...)
 	skipped.writeIncompleteNotice(cmd.OutOrStdout(), "")
-	result.SkippedInput = skipped.affectingResult()
+	result.SkippedInput = skipped.filesAffectingResult()
 	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string {
-		return r.set.Policies[policy].PlaceOf(field).String()
+		return r.manifests.Policies[policy].FieldLocation(field).String()
 	}); err != nil {
 		return err
 	}
@@ -144,11 +144,11 @@ func (r *testRun) caseTargets(cases []policytest.Case) []istio.Object {
 	seen := map[string]bool{}
 	for i := range cases {
 		choice := r.TargetOptions
-		if choice.For = cmp.Or(cases[i].For, r.For); seen[choice.For] {
+		if choice.TargetName = cmp.Or(cases[i].TargetName, r.TargetName); seen[choice.TargetName] {
 			continue
 		}
-		seen[choice.For] = true
-		plan, err := proxypath.Find(r.set, proxypath.Options{TargetOptions: choice})
+		seen[choice.TargetName] = true
+		plan, err := proxypath.Find(r.manifests, proxypath.Options{TargetOptions: choice})
 		if err != nil {
 			return nil
 		}

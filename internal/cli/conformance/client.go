@@ -32,7 +32,7 @@ const requestTimeout = 10 * time.Second
 
 // An Issuer issues client certificates for mesh identities. It must be safe for
 // concurrent use.
-type Issuer interface {
+type CertIssuer interface {
 	// Issue returns a certificate for identity, which has the form
 	// spiffe://<trust domain>/ns/<namespace>/sa/<service account>. The error
 	// wraps [ErrIdentityUnavailable] if the caller is not permitted to use that
@@ -54,8 +54,8 @@ type Client struct {
 	// Identity is the identity that the waypoint's certificate must have, in
 	// the form that [hboneclient.Connect] accepts. If empty, any mesh identity
 	// is accepted.
-	Identity string
-	Issuer   Issuer
+	WaypointIdentity string
+	Issuer           CertIssuer
 	// Dial opens the connection to the waypoint. If nil, a plain TCP dialer is
 	// used.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -96,7 +96,7 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := hboneclient.Connect(ctx, raw, cert, c.Issuer.Pool(), c.Identity)
+	conn, err := hboneclient.Connect(ctx, raw, cert, c.Issuer.Pool(), c.WaypointIdentity)
 	if err != nil {
 		return nil, err
 	}
@@ -109,13 +109,13 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 
 // A response holds the parts of an HTTP response that reveal the waypoint's
 // decision.
-type response struct {
+type waypointResponse struct {
 	isHEAD bool // a response to HEAD has no body
 	status int
 	// fromUpstream is true if the waypoint forwarded the request to an
 	// application or tried to connect to one.
 	fromUpstream bool
-	body         string
+	bodyPrefix   string
 }
 
 // deniedBody is the response body that Envoy and compatible proxies send when a
@@ -124,13 +124,13 @@ const deniedBody = "RBAC: access denied"
 
 // isPolicyDenial reports whether a policy denied the request. A 403 from the
 // application behind the waypoint does not count as a denial.
-func (a *response) isPolicyDenial() bool {
-	return a.status == http.StatusForbidden && !a.fromUpstream && (a.isHEAD || strings.HasPrefix(a.body, deniedBody))
+func (a *waypointResponse) isPolicyDenial() bool {
+	return a.status == http.StatusForbidden && !a.fromUpstream && (a.isHEAD || strings.HasPrefix(a.bodyPrefix, deniedBody))
 }
 
 // isRejectedBeforePolicy reports whether the waypoint rejected the request as
 // invalid or unauthenticated before evaluating any policy.
-func (a *response) isRejectedBeforePolicy() bool {
+func (a *waypointResponse) isRejectedBeforePolicy() bool {
 	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized ||
 		a.status == http.StatusRequestHeaderFieldsTooLarge)
 }
@@ -155,14 +155,14 @@ func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, erro
 
 // sendRequest sends r through the waypoint and returns the response, with only
 // the start of its body.
-func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error) {
+func (c *Client) sendRequest(ctx context.Context, r *Request) (*waypointResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	tunnel, err := c.openTunnel(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	t := hbone.NetConn(tunnel)
+	t := hbone.ToNetConn(tunnel)
 	defer context.AfterFunc(ctx, func() { _ = t.Close() })()
 	defer func() { _ = t.Close() }() // the response was read, or there is none
 	if _, err := io.WriteString(t, formatRequest(r)); err != nil {
@@ -175,7 +175,7 @@ func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error)
 	defer func() { _ = resp.Body.Close() }()
 	// A partial body is enough to compare.
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody))))
-	return &response{
+	return &waypointResponse{
 		r.Query.Method == http.MethodHead, resp.StatusCode,
 		resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body),
 	}, nil

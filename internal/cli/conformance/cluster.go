@@ -18,23 +18,23 @@ type Cluster struct {
 	// IstioNamespace is the namespace of istiod, usually istio-system.
 	IstioNamespace string
 
-	tunnels []*kubectl.Tunnel
+	portForwards []*kubectl.PortForward
 }
 
 // Forward forwards a local port to a port of target until Close is called, and
 // returns the local address.
-func (c *Cluster) Forward(ctx context.Context, namespace, target string, port int) (string, error) {
-	tunnel, err := c.Kubectl.Forward(ctx, namespace, target, port)
+func (c *Cluster) ForwardPort(ctx context.Context, namespace, target string, port int) (string, error) {
+	tunnel, err := c.Kubectl.ForwardPort(ctx, namespace, target, port)
 	if err != nil {
 		return "", err
 	}
-	c.tunnels = append(c.tunnels, tunnel)
+	c.portForwards = append(c.portForwards, tunnel)
 	return tunnel.Address, nil
 }
 
 // Close stops all port forwarding.
 func (c *Cluster) Close() {
-	for _, tunnel := range c.tunnels {
+	for _, tunnel := range c.portForwards {
 		tunnel.Close()
 	}
 }
@@ -66,7 +66,7 @@ var configResourceKinds = []string{
 // Configuration returns the Kubernetes objects, as JSON, that determine the
 // policies that a waypoint in namespace must enforce. The notes describe
 // resources that could not be read.
-func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
+func (c *Cluster) ReadPolicyObjects(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
 	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
 		if err != nil {

@@ -46,16 +46,16 @@ type Options struct {
 
 	// Limit is the maximum number of requests per Service. Zero means
 	// [DefaultLimit].
-	Limit int
+	MaxRequestsPerService int
 	// OnlyID, if not empty, restricts the plan to the request with this ID.
-	OnlyID string
+	OnlyRequestID string
 }
 
 // DefaultLimit is the default maximum number of requests per Service, which
 // takes some seconds at the default rate. Requests that are decided for
 // distinct reasons are selected first, so those beyond the limit only repeat
 // them.
-const DefaultLimit = 200
+const DefaultRequestsPerService = 200
 
 const hbonePort = 15008
 
@@ -66,12 +66,12 @@ const maxGeneratedRequests = 20_000
 // A Request is an HTTP request to send, or a TCP connection to open, together
 // with the expected decision.
 type Request struct {
-	ID          string         `json:"id"` // stable as long as the request is the same
-	Service     string         `json:"service"`
-	Address     netip.AddrPort `json:"address"` // the Service address that the client dials
-	Query       query.Query    `json:"-"`
-	Description string         `json:"request"` // Query in human-readable form
-	Allowed     bool           `json:"allowed"`
+	ID            string         `json:"id"` // stable as long as the request is the same
+	Service       string         `json:"service"`
+	Address       netip.AddrPort `json:"address"` // the Service address that the client dials
+	Query         query.Query    `json:"-"`
+	Description   string         `json:"request"` // Query in human-readable form
+	ExpectAllowed bool           `json:"allowed"`
 	// Policy names the policy and rule that decide the request. If no ALLOW
 	// rule matches, it names the closest one. It is empty if there is no such
 	// rule.
@@ -85,7 +85,7 @@ type Request struct {
 
 // An Omission describes requests to a Service that are not sent, and the
 // reason.
-type Omission struct {
+type OmittedRequests struct {
 	Service      string `json:"service"`
 	Reason       string `json:"why"`
 	RequestCount int    `json:"requests"` // 0 if the whole Service is omitted
@@ -93,15 +93,15 @@ type Omission struct {
 
 // A Plan lists the requests to send to a waypoint and those that were omitted.
 type Plan struct {
-	Gateway   string     `json:"gateway"`
-	Requests  []Request  `json:"requests"`
-	Omissions []Omission `json:"leftOut,omitempty"`
+	Gateway   string            `json:"gateway"`
+	Requests  []Request         `json:"requests"`
+	Omissions []OmittedRequests `json:"leftOut,omitempty"`
 }
 
 // NewPlan generates the test requests for the policies in set. The same input
 // always yields the same plan.
 func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
-	o.Limit = cmp.Or(o.Limit, DefaultLimit)
+	o.MaxRequestsPerService = cmp.Or(o.MaxRequestsPerService, DefaultRequestsPerService)
 	p := &Plan{Gateway: o.Gateway}
 	found := false
 	for _, service := range set.CandidateTargets() {
@@ -128,11 +128,11 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	if !found {
 		return nil, fmt.Errorf("found no Service that uses waypoint %s and has a policy", o.Gateway)
 	}
-	if o.OnlyID != "" {
-		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.OnlyID })
+	if o.OnlyRequestID != "" {
+		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.OnlyRequestID })
 		if p.Omissions = nil; len(p.Requests) == 0 {
 			return nil, fmt.Errorf("no request has the ID %s; IDs change when the policies or the --path, --probe or "+
-				"--send-all flags change", o.OnlyID)
+				"--send-all flags change", o.OnlyRequestID)
 		}
 	}
 	return p, nil
@@ -143,7 +143,7 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 // Service do not pass that waypoint. If the configuration does not determine
 // the Service's waypoint, it is assumed to be gateway.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := proxypath.Options{TargetOptions: manifest.TargetOptions{For: name}, SkipNameCheck: true}
+	o := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipNameCheck: true}
 	plan, err := proxypath.Find(set, o)
 	if err != nil {
 		o.Waypoint = gateway
@@ -175,16 +175,16 @@ func (p *Plan) addOmission(service, reason string, requests int) {
 			return
 		}
 	}
-	p.Omissions = append(p.Omissions, Omission{service, reason, requests})
+	p.Omissions = append(p.Omissions, OmittedRequests{service, reason, requests})
 }
 
 // A servicePlanner generates the requests for one Service and computes the
 // decisions that the waypoint should make.
 type servicePlanner struct {
-	set          *manifest.Set
+	manifests    *manifest.Set
 	opts         *Options
-	object       istio.Object
-	name         string // the Service, as Service/<namespace>/<name>
+	service      istio.Object
+	serviceName  string // the Service, as Service/<namespace>/<name>
 	vip          netip.Addr
 	pathOptions  pathnorm.Options
 	policies     []istio.Policy
@@ -197,7 +197,7 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 		return nil // a waypoint's own Service
 	}
 	j := &servicePlanner{
-		set: set, opts: o, object: target.Object, name: name, vip: set.Address(target.Object),
+		manifests: set, opts: o, service: target.Object, serviceName: name, vip: set.ServiceAddress(target.Object),
 		trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
 	if !j.vip.IsValid() {
@@ -205,7 +205,7 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 		return nil
 	}
 	var err error
-	if j.pathOptions, err = manifest.ParseNormalization(set.PathNormalization()); err != nil {
+	if j.pathOptions, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
 		return err
 	}
 	if len(j.policies) == 0 {
@@ -220,20 +220,20 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 			tcp = append(tcp, port.Number)
 		}
 	}
-	as := target.Target
-	as.TCP = false
-	candidates, err := p.generateRequests(j, as, http)
+	policyTarget := target.Target
+	policyTarget.TCP = false
+	candidates, err := p.generateRequests(j, policyTarget, http)
 	if err != nil {
 		return err
 	}
-	as.TCP = true
-	connections, err := p.generateRequests(j, as, tcp)
+	policyTarget.TCP = true
+	connections, err := p.generateRequests(j, policyTarget, tcp)
 	if err != nil {
 		return err
 	}
 	candidates = append(candidates, connections...)
-	chosen := selectRequests(candidates, o.Limit)
-	if more := len(candidates) - len(chosen); more > 0 && o.OnlyID == "" {
+	chosen := selectRequests(candidates, o.MaxRequestsPerService)
+	if more := len(candidates) - len(chosen); more > 0 && o.OnlyRequestID == "" {
 		p.addOmission(name, "they exceed --limit and repeat rules that other requests test", more)
 	}
 	for _, d := range chosen {
@@ -245,23 +245,23 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 // generateRequests returns the candidate requests for the given ports of a
 // Service. They are TCP connections if as.TCP is set, and HTTP requests
 // otherwise. Requests that cannot be sent are recorded in p.Omissions.
-func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint16) ([]candidateRequest, error) {
+func (p *Plan) generateRequests(j *servicePlanner, policyTarget istio.Target, ports []uint16) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
-	rules, err := istio.Compile(j.policies, as)
+	rules, err := istio.Compile(j.policies, policyTarget)
 	if err != nil {
-		return nil, j.set.LocateErrors(err)
+		return nil, j.manifests.LocateErrors(err)
 	}
 	if j.chain, err = rules.Chain(); err != nil {
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		Target: as, PathOptions: j.pathOptions, Ports: ports, Limit: maxGeneratedRequests,
+		Target: policyTarget, PathOptions: j.pathOptions, Ports: ports, Limit: maxGeneratedRequests,
 		Defaults: query.Query{
-			Source: j.trustDomains[0] + "/ns/" + j.object.Namespace + "/sa/default", Method: "GET",
+			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
 			Path: j.defaultPath(),
-			Host: j.object.Name + "." + j.object.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
+			Host: j.service.Name + "." + j.service.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
 			RemoteIP: j.opts.SourceIP, DestinationIP: j.vip,
 		},
 	})
@@ -274,14 +274,14 @@ func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint
 		reason := j.omitReason(&q)
 		var d candidateRequest
 		if reason == "" {
-			d, reason = j.decide(q)
+			d, reason = j.computeExpectedDecision(q)
 		}
 		if reason == "" {
 			d, reason = j.useExistingAccount(d)
 		}
 		switch {
 		case reason != "":
-			p.addOmission(j.name, reason, 1)
+			p.addOmission(j.serviceName, reason, 1)
 		case !seen[d.ID]:
 			seen[d.ID] = true
 			candidates = append(candidates, d)
@@ -302,7 +302,7 @@ func (j *servicePlanner) defaultPath() string {
 // omitReason returns the reason why q cannot be tested or must not be sent. It
 // returns "" if q can be sent.
 func (j *servicePlanner) omitReason(q *query.Query) string {
-	identity := strings.Split(strings.TrimPrefix(q.Source, "spiffe://"), "/")
+	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
 		return "they require a JWT"
@@ -329,7 +329,7 @@ func (j *servicePlanner) omitReason(q *query.Query) string {
 func (j *servicePlanner) isPermitted(q *query.Query) bool {
 	if j.opts.SendAll || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
-		return p == j.name || all && strings.HasPrefix(j.name, prefix)
+		return p == j.serviceName || all && strings.HasPrefix(j.serviceName, prefix)
 	}) {
 		return true
 	}
@@ -352,8 +352,8 @@ type candidateRequest struct {
 	decisionKey string
 }
 
-func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason string) {
-	r, err := q.Request(j.pathOptions)
+func (j *servicePlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
+	r, err := q.ToAuthzRequest(j.pathOptions)
 	if err != nil {
 		return d, "the path is rejected before policies are evaluated"
 	}
@@ -362,8 +362,8 @@ func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason s
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
-		Allowed: x.Verdict.Allowed,
+		Service: j.serviceName, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
+		ExpectAllowed: x.Verdict.Allowed,
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
@@ -381,8 +381,8 @@ func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason s
 // if the generated one does not exist, provided that the request is still
 // decided for the same reason. If no such account is found, it returns a reason
 // to omit the request.
-func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateRequest, skipReason string) {
-	parts := strings.Split(strings.TrimPrefix(d.Query.Source, "spiffe://"), "/")
+func (j *servicePlanner) useExistingAccount(d candidateRequest) (policyTarget candidateRequest, skipReason string) {
+	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
 	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
 		return d, ""
 	}
@@ -399,10 +399,10 @@ func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateReq
 	for _, account := range slices.Concat(near[:min(maxAccounts, len(near))], far[:min(maxAccounts, len(far))]) {
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
-		q.Source = parts[0] + "/ns/" + namespace + "/sa/" + name
-		if as, skipReason := j.decide(q); skipReason == "" && as.decisionKey == d.decisionKey &&
-			as.Allowed == d.Allowed {
-			return as, ""
+		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
+		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" && policyTarget.decisionKey == d.decisionKey &&
+			policyTarget.ExpectAllowed == d.ExpectAllowed {
+			return policyTarget, ""
 		}
 	}
 	return d, "the client's service account does not exist in the cluster"

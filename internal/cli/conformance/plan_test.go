@@ -39,7 +39,7 @@ spec:
 
 func mustPlan(t *testing.T, o Options) *Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	p := mustPlan(t, Options{})
 	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
 		if len(p.Requests) != 0 ||
-			!slices.ContainsFunc(p.Omissions, func(l Omission) bool { return strings.Contains(l.Reason, reason) }) {
+			!slices.ContainsFunc(p.Omissions, func(l OmittedRequests) bool { return strings.Contains(l.Reason, reason) }) {
 			t.Errorf("%d requests; left out: %v", len(p.Requests), p.Omissions)
 		}
 	}
@@ -72,7 +72,7 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 			strings.Contains(r.Query.Path, "..") {
 			t.Errorf("asks for %s", r.Query.Path)
 		}
-		if r.Allowed {
+		if r.ExpectAllowed {
 			allowed++
 		} else {
 			denied++
@@ -90,7 +90,7 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 
 func TestOnlyIDSelectsOneRequest(t *testing.T) {
 	all := mustPlan(t, Options{SendAll: true})
-	one := mustPlan(t, Options{SendAll: true, OnlyID: all.Requests[3].ID})
+	one := mustPlan(t, Options{SendAll: true, OnlyRequestID: all.Requests[3].ID})
 	if len(one.Requests) != 1 || one.Requests[0].Description != all.Requests[3].Description {
 		t.Errorf("%v", one.Requests)
 	}
@@ -121,7 +121,7 @@ kind: Gateway
 metadata: {name: own, namespace: shop}
 spec: {gatewayClassName: istio-waypoint}
 `
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,11 +149,11 @@ func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	accounts := []string{"default/default", "shop/default", "web/default"}
 	allowed := 0
 	for _, r := range mustPlan(t, Options{SendAll: true, ServiceAccounts: accounts}).Requests {
-		client := strings.Split(r.Query.Source, "/")
+		client := strings.Split(r.Query.ClientIdentity, "/")
 		if !slices.Contains(accounts, client[2]+"/"+client[4]) {
-			t.Errorf("%s is asked for", r.Query.Source)
+			t.Errorf("%s is asked for", r.Query.ClientIdentity)
 		}
-		if r.Allowed {
+		if r.ExpectAllowed {
 			allowed++
 		}
 	}

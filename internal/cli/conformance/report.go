@@ -13,12 +13,12 @@ import (
 // A summaryRow counts the outcomes of the requests that test one policy rule
 // for one Service.
 type summaryRow struct {
-	service, policy            string
-	total, agreed              int
-	differed, failed, notTried int
+	service, policy                           string
+	total, agreedCount                        int
+	differedCount, failedCount, notTriedCount int
 }
 
-func summarize(results []Result) []*summaryRow {
+func summarizeByPolicyRule(results []Result) []*summaryRow {
 	var all []*summaryRow
 	for i := range results {
 		r := &results[i]
@@ -31,13 +31,13 @@ func summarize(results []Result) []*summaryRow {
 		o.total++
 		switch r.Outcome {
 		case Agrees:
-			o.agreed++
+			o.agreedCount++
 		case Differs:
-			o.differed++
+			o.differedCount++
 		case Failed:
-			o.failed++
+			o.failedCount++
 		case NotTried:
-			o.notTried++
+			o.notTriedCount++
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *summaryRow) int {
@@ -61,9 +61,9 @@ func CountOutcome(results []Result, o Outcome) (n int) {
 func WriteText(w io.Writer, p *Plan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
-	for _, r := range summarize(results) {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreed,
-			r.differed, r.failed, r.notTried)
+	for _, r := range summarizeByPolicyRule(results) {
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreedCount,
+			r.differedCount, r.failedCount, r.notTriedCount)
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -71,10 +71,10 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 	for i := range results {
 		if r := &results[i]; r.Outcome == Differs || r.Outcome == Failed {
 			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service,
-				r.Description, decisionName(r.Allowed), r.Reason, r.Got, r.ID)
+				r.Description, decisionName(r.ExpectAllowed), r.Reason, r.Explanation, r.ID)
 		}
 	}
-	writeOmissions(w, withUntriedRequests(p, results))
+	writeOmissions(w, planWithUntriedOmitted(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
 		len(results), CountOutcome(results, Agrees), CountOutcome(results, Differs), CountOutcome(results, Failed))
 	return err
@@ -87,7 +87,7 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	fmt.Fprintln(t, "ID\tSERVICE\tREQUEST\tEXPECTED\tBECAUSE")
 	for i := range p.Requests {
 		r := &p.Requests[i]
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Description, decisionName(r.Allowed), r.Reason)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Description, decisionName(r.ExpectAllowed), r.Reason)
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -99,11 +99,11 @@ func (p *Plan) WriteTable(w io.Writer) error {
 
 // withUntriedRequests returns a plan whose omissions are those of p plus the
 // results with the outcome [NotTried].
-func withUntriedRequests(p *Plan, results []Result) *Plan {
+func planWithUntriedOmitted(p *Plan, results []Result) *Plan {
 	all := &Plan{Omissions: slices.Clone(p.Omissions)}
 	for i := range results {
 		if r := &results[i]; r.Outcome == NotTried {
-			all.addOmission(r.Service, r.Got, 1)
+			all.addOmission(r.Service, r.Explanation, 1)
 		}
 	}
 	return all
@@ -163,9 +163,9 @@ func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 		r := &results[i]
 		c := junitCase{
 			Class: r.Service + " " + r.Policy,
-			Name:  fmt.Sprintf("%s: %s [%s]", decisionName(r.Allowed), r.Description, r.ID),
+			Name:  fmt.Sprintf("%s: %s [%s]", decisionName(r.ExpectAllowed), r.Description, r.ID),
 		}
-		msg := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", decisionName(r.Allowed), r.Reason, r.Got)}
+		msg := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", decisionName(r.ExpectAllowed), r.Reason, r.Explanation)}
 		switch r.Outcome {
 		case Differs:
 			c.Failure = msg

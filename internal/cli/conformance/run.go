@@ -24,9 +24,9 @@ const (
 // A Result is the outcome of sending one Request.
 type Result struct {
 	Request
-	Outcome Outcome `json:"outcome"`
-	Status  int     `json:"status,omitempty"`
-	Got     string  `json:"got,omitempty"` // explanation, unless Outcome is Agrees
+	Outcome     Outcome `json:"outcome"`
+	HTTPStatus  int     `json:"status,omitempty"`
+	Explanation string  `json:"got,omitempty"` // explanation, unless Outcome is Agrees
 
 	connReset bool // the TCP connection was reset
 }
@@ -47,7 +47,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	defer pace.Stop()
 	all := make([]Result, len(p.Requests))
 	missing := map[string]error{} // identities without a certificate
-	connections := newLimitedGroup()
+	connections := newBoundedWaitGroup()
 	defer connections.Wait()
 	for i := range p.Requests {
 		r := &all[i]
@@ -65,17 +65,17 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 		}
 		switch {
 		case missing[id] != nil:
-			r.Outcome, r.Got = NotTried, missing[id].Error()
+			r.Outcome, r.Explanation = NotTried, missing[id].Error()
 		case r.Query.TCP:
 			// Watch connections concurrently, because it takes a while to see
 			// that one stays open.
 			connections.Go(func() {
 				f, err := c.probeConnection(ctx, &r.Request, probePayload)
-				r.finish(err, func() { r.recordConnOutcome(f) })
+				r.recordOutcome(err, func() { r.recordConnOutcome(f) })
 			})
 		default:
 			a, err := c.sendRequest(ctx, &r.Request)
-			r.finish(err, func() { r.recordResponse(a) })
+			r.recordOutcome(err, func() { r.recordResponse(a) })
 		}
 	}
 	connections.Wait()
@@ -85,25 +85,25 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 
 // finish marks r as failed if err is not nil, and otherwise calls record to set
 // the outcome.
-func (r *Result) finish(err error, record func()) {
+func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {
-		r.Outcome, r.Got = Failed, err.Error()
+		r.Outcome, r.Explanation = Failed, err.Error()
 		return
 	}
-	record()
+	setOutcome()
 }
 
-func (r *Result) recordResponse(a *response) {
-	r.Status = a.status
+func (r *Result) recordResponse(a *waypointResponse) {
+	r.HTTPStatus = a.status
 	switch {
 	case a.isRejectedBeforePolicy():
-		r.Outcome, r.Got = NotTried,
+		r.Outcome, r.Explanation = NotTried,
 			fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
-	case a.isPolicyDenial() == !r.Allowed:
+	case a.isPolicyDenial() == !r.ExpectAllowed:
 		r.Outcome = Agrees
-	case r.Allowed:
-		r.Outcome, r.Got = Differs, "the request was denied by a policy"
+	case r.ExpectAllowed:
+		r.Outcome, r.Explanation = Differs, "the request was denied by a policy"
 	default:
-		r.Outcome, r.Got = Differs, fmt.Sprintf("the request was allowed (status %d)", a.status)
+		r.Outcome, r.Explanation = Differs, fmt.Sprintf("the request was allowed (status %d)", a.status)
 	}
 }

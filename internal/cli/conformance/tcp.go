@@ -97,18 +97,18 @@ func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
 	case f == connWasReset:
 		r.connReset = true
-	case r.Allowed:
+	case r.ExpectAllowed:
 		r.Outcome = Agrees
 	default:
-		r.Outcome, r.Got = Differs, "the connection was allowed"
+		r.Outcome, r.Explanation = Differs, "the connection was allowed"
 	}
 }
 
 // recordDenial sets the outcome of r for a connection whose reset is known to
 // be a denial.
 func (r *Result) recordDenial() {
-	if r.Outcome, r.Got = Agrees, ""; r.Allowed {
-		r.Outcome, r.Got = Differs, "the connection was denied"
+	if r.Outcome, r.Explanation = Agrees, ""; r.ExpectAllowed {
+		r.Outcome, r.Explanation = Differs, "the connection was denied"
 	}
 }
 
@@ -130,7 +130,7 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 		}
 	}
 	staysOpen := make([]bool, len(unknown)) // when no data is sent
-	connections := newLimitedGroup()
+	connections := newBoundedWaitGroup()
 	for i, r := range unknown {
 		connections.Go(func() {
 			f, err := c.probeConnection(ctx, r, "")
@@ -147,7 +147,7 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 		case hasEndpoint[r.Address]:
 			r.recordDenial()
 		default:
-			r.Outcome, r.Got = NotTried, "the waypoint resets every connection to this port, which also happens when "+
+			r.Outcome, r.Explanation = NotTried, "the waypoint resets every connection to this port, which also happens when "+
 				"the Service has no endpoints"
 		}
 	}
@@ -155,17 +155,17 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 
 // A limitedGroup is a WaitGroup that runs at most maxConcurrentConns functions
 // at a time.
-type limitedGroup struct {
+type boundedWaitGroup struct {
 	sync.WaitGroup
 	slots chan struct{}
 }
 
-func newLimitedGroup() *limitedGroup {
-	return &limitedGroup{slots: make(chan struct{}, maxConcurrentConns)}
+func newBoundedWaitGroup() *boundedWaitGroup {
+	return &boundedWaitGroup{slots: make(chan struct{}, maxConcurrentConns)}
 }
 
 // Go waits for a free slot and then calls f in a new goroutine.
-func (g *limitedGroup) Go(f func()) {
+func (g *boundedWaitGroup) Go(f func()) {
 	g.slots <- struct{}{}
 	g.WaitGroup.Go(func() {
 		defer func() { <-g.slots }()

@@ -117,7 +117,7 @@ func TestForward(t *testing.T) {
 echo "Some other output"
 echo "Forwarding from 127.0.0.1:40123 -> 15000"
 exec sleep 60`)
-	tunnel, err := Default.Forward(t.Context(), "shop", "pod/a", 15000)
+	tunnel, err := Default.ForwardPort(t.Context(), "shop", "pod/a", 15000)
 	testutil.NoError(t, err)
 	if want := "127.0.0.1:40123"; tunnel.Address != want {
 		t.Errorf("address = %q, want %q", tunnel.Address, want)
@@ -132,7 +132,7 @@ exec sleep 60`)
 
 func TestForwardReportsFailure(t *testing.T) {
 	installFakeKubectl(t, "echo 'pod is not running' >&2; exit 1")
-	_, err := Default.Forward(t.Context(), "shop", "pod/a", 15000)
+	_, err := Default.ForwardPort(t.Context(), "shop", "pod/a", 15000)
 	if err == nil || !strings.HasSuffix(err.Error(), ": pod is not running") {
 		t.Errorf("error = %v, want kubectl's message", err)
 	}

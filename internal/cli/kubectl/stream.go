@@ -47,7 +47,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 }
 
 // A Tunnel is a running kubectl port-forward.
-type Tunnel struct {
+type PortForward struct {
 	// Address is the local loopback host:port that kubectl forwards.
 	Address string
 
@@ -56,10 +56,10 @@ type Tunnel struct {
 }
 
 // Done returns a channel that is closed when kubectl has exited.
-func (t *Tunnel) Done() <-chan struct{} { return t.done }
+func (t *PortForward) Done() <-chan struct{} { return t.done }
 
 // Close stops kubectl and waits for it to exit.
-func (t *Tunnel) Close() {
+func (t *PortForward) Close() {
 	t.cancel()
 	<-t.done
 }
@@ -70,10 +70,10 @@ const forwardTimeout = 20 * time.Second
 
 // Forward forwards a free loopback port to a port of target, such as pod/NAME
 // or deployment/NAME, until the tunnel is closed or ctx is canceled.
-func (c Command) Forward(ctx context.Context, namespace, target string, port int) (*Tunnel, error) {
+func (c Command) ForwardPort(ctx context.Context, namespace, target string, port int) (*PortForward, error) {
 	args := []string{"port-forward", "-n", namespace, "--address", "127.0.0.1", target, fmt.Sprintf(":%d", port)}
 	ctx, cancel := context.WithCancel(ctx)
-	t := &Tunnel{cancel: cancel, done: make(chan struct{})}
+	t := &PortForward{cancel: cancel, done: make(chan struct{})}
 	listening := make(chan string, 1)
 	var err error
 	go func() {

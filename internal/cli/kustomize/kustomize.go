@@ -18,7 +18,7 @@ import (
 // Build returns the YAML that "kubectl kustomize" would print for dir. It
 // returns an error if the kustomization needs anything other than local files.
 func Build(dir string) ([]byte, error) {
-	if err := checkLocal(dir, map[string]bool{}); err != nil {
+	if err := checkOnlyLocalReferences(dir, map[string]bool{}); err != nil {
 		return nil, err
 	}
 	objects, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
@@ -31,7 +31,7 @@ func Build(dir string) ([]byte, error) {
 // checkLocal returns an error if the kustomization in dir, or one that it
 // includes, refers to anything that is not a local file or directory. kustomize
 // would try to fetch such a reference.
-func checkLocal(dir string, seen map[string]bool) error {
+func checkOnlyLocalReferences(dir string, seen map[string]bool) error {
 	if dir = filepath.Clean(dir); seen[dir] {
 		return nil
 	}
@@ -58,7 +58,7 @@ func checkLocal(dir string, seen map[string]bool) error {
 				return fmt.Errorf("%s refers to %s, which is not available locally", dir, name)
 			case !info.IsDir():
 			default:
-				if err := checkLocal(path, seen); err != nil {
+				if err := checkOnlyLocalReferences(path, seen); err != nil {
 					return err
 				}
 			}

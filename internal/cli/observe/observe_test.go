@@ -37,7 +37,7 @@ func TestParseResponse(t *testing.T) {
 		result, warnings, err := parseResponse(tt.status, []byte(tt.body))
 		if tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings) ||
 			tt.err != "" &&
-				(err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errTooLarge) != tt.split) {
+				(err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errQueryTooLarge) != tt.split) {
 			t.Errorf("%d %s: got %v, warnings %q, error %v", tt.status, tt.body, result, warnings, err)
 		}
 	}
@@ -51,8 +51,8 @@ func TestRunsWithin(t *testing.T) {
 		"0 3 1 * *": false, "* * * 1-11 *": false, "0 0 30 2 *": false, "@yearly": false, "": false,
 		"TZ=UTC": false, "soon": false,
 	} {
-		if got := runsWithin(schedule, 7*24*time.Hour, now); got != want {
-			t.Errorf("runsWithin(%q) = %v, want %v", schedule, got, want)
+		if got := cronRunsWithin(schedule, 7*24*time.Hour, now); got != want {
+			t.Errorf("cronRunsWithin(%q) = %v, want %v", schedule, got, want)
 		}
 	}
 }

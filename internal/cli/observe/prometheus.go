@@ -32,7 +32,7 @@ type Prometheus struct {
 const maxResponseBytes = 256 << 20
 
 // errTooLarge marks a query failure that a shorter time range may avoid.
-var errTooLarge = errors.New("the query exceeded a limit")
+var errQueryTooLarge = errors.New("the query exceeded a limit")
 
 // queryRange evaluates query at every step from start to end, inclusive. It
 // also returns the server's warnings, which mean that the result may be
@@ -63,7 +63,7 @@ func (p *Prometheus) queryRange(
 		return nil, nil, fmt.Errorf("read the response from Prometheus: %w", err)
 	}
 	if len(body) > maxResponseBytes {
-		return nil, nil, fmt.Errorf("%w: the response is larger than %d MiB", errTooLarge, maxResponseBytes>>20)
+		return nil, nil, fmt.Errorf("%w: the response is larger than %d MiB", errQueryTooLarge, maxResponseBytes>>20)
 	}
 	return parseResponse(resp.StatusCode, body)
 }
@@ -84,7 +84,7 @@ func parseResponse(status int, body []byte) (model.Matrix, []string, error) {
 		return nil, nil, fmt.Errorf(
 			"the Prometheus server responded with status %d; check the credentials in --bearer-token-file", status)
 	case r.ErrorType == "execution" || r.ErrorType == "timeout" || status == http.StatusGatewayTimeout:
-		return nil, nil, fmt.Errorf("%w: status %d: %q", errTooLarge, status, r.Error)
+		return nil, nil, fmt.Errorf("%w: status %d: %q", errQueryTooLarge, status, r.Error)
 	case r.Status == "error":
 		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d: %q", status, r.Error)
 	case err != nil || status != http.StatusOK || r.Status != "success" || r.Data.ResultType != "matrix":

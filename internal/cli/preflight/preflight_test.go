@@ -39,7 +39,7 @@ const (
 
 func checkDump(t *testing.T, text string) *Result {
 	t.Helper()
-	d, err := Read(strings.NewReader(text))
+	d, err := ReadConfigDump(strings.NewReader(text))
 	testutil.NoError(t, err)
 	r, err := Check(d, nil)
 	testutil.NoError(t, err)
@@ -48,7 +48,7 @@ func checkDump(t *testing.T, text string) *Result {
 
 func wantCounts(t *testing.T, r *Result, want [3]int) {
 	t.Helper()
-	if same, differ, failClosed := r.Counts(); [3]int{same, differ, failClosed} != want {
+	if same, differ, failClosed := r.ServiceCounts(); [3]int{same, differ, failClosed} != want {
 		t.Errorf("counts = %v, want %v:\n%s", [3]int{same, differ, failClosed}, want, r.Text())
 	}
 }
@@ -109,7 +109,7 @@ func TestReadRejectsOtherInput(t *testing.T) {
 		"a: [":            "is not valid JSON or YAML",
 		dumpJSON([]string{clusterJSON("cart", `, "connect_timeout": true`)}, nil): "is not a valid Envoy config_dump",
 	} {
-		if _, err := Read(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ReadConfigDump(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Read(%.20q) = %v, want an error with %q", text, err, want)
 		}
 	}

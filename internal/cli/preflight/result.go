@@ -21,14 +21,14 @@ type Result struct {
 	// Findings that apply to every service are in an entry whose Host is "".
 	Services []Service `json:"services"`
 	// Remarks lists the harmless differences.
-	Remarks []Remark `json:"remarks,omitempty"`
+	HarmlessDifferences []HarmlessDifference `json:"remarks,omitempty"`
 }
 
 // A Remark describes a harmless difference from Envoy, and how many parts of
 // the configuration it applies to.
-type Remark struct {
-	Text      string `json:"text"`
-	PartCount int    `json:"parts"`
+type HarmlessDifference struct {
+	Text              string `json:"text"`
+	AffectedPartCount int    `json:"parts"`
 	// ExamplePart names one of the affected parts of the configuration.
 	ExamplePart string `json:"part"`
 }
@@ -56,7 +56,7 @@ type Finding struct {
 
 // Check compiles the configuration in d as a gowaypoint binary with the given
 // extensions would, and returns the differences from Envoy.
-func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
+func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	report, findings, err := waypoint.DryRun(waypoint.Config{
 		Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions,
 	}, d.Resources)
@@ -79,24 +79,24 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 			services[h] = append(services[h], f)
 		}
 	}
-	failsClosed := map[resourcePart]bool{}
+	failsClosed := map[resourceOrChainID]bool{}
 	for _, f := range findings {
 		if f.Class > xdsfields.Inert {
-			p := resourcePart{f.TypeURL, f.Name, f.Part}
+			p := resourceOrChainID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
-			add(cmp.Or(f.Part, f.Name), Finding{
+			add(cmp.Or(f.FilterChainName, f.Name), Finding{
 				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
 				ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p]),
 			})
 		}
 	}
-	for _, r := range report.Unapplied {
+	for _, r := range report.UnappliedResources {
 		chain := ""
 		if _, name, ok := strings.Cut(r.Resource, ", filter chain "); ok {
 			chain = name
 		}
 		// Not already reported for one of its fields.
-		if p := (resourcePart{r.TypeURL, r.Name, chain}); !failsClosed[p] {
+		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			add(cmp.Or(chain, r.Name), Finding{
 				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p],
 			})
@@ -104,11 +104,11 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 	}
 	r := &Result{}
 	for _, n := range report.Notes {
-		if i := slices.IndexFunc(r.Remarks, func(m Remark) bool { return m.Text == n.Text }); i >= 0 {
-			r.Remarks[i].PartCount++
+		if i := slices.IndexFunc(r.HarmlessDifferences, func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
+			r.HarmlessDifferences[i].AffectedPartCount++
 			continue
 		}
-		r.Remarks = append(r.Remarks, Remark{n.Text, 1, n.Resource})
+		r.HarmlessDifferences = append(r.HarmlessDifferences, HarmlessDifference{n.Text, 1, n.Resource})
 	}
 	for _, text := range d.unknownFieldErrors {
 		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
@@ -130,7 +130,7 @@ func boolToInt(failsClosed bool) int {
 }
 
 // chainNames returns the set of all filter chain names in d.
-func (d *Dump) chainNames() config.ResourceSet {
+func (d *ConfigDump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
 	for p := range d.sourceObjects {
 		if p.chain != "" {

@@ -66,7 +66,7 @@ type containerState struct {
 }
 
 // List returns the pods of a Gateway, omitting those that will not run again.
-func List(ctx context.Context, k kubectl.Command, namespace, gateway string) ([]Pod, error) {
+func ListPods(ctx context.Context, k kubectl.Command, namespace, gateway string) ([]Pod, error) {
 	return listPods(ctx, k, namespace, GatewayLabel+"="+gateway)
 }
 
@@ -164,7 +164,7 @@ func (p *Pod) NotReadyReason() NotReadyReason {
 
 // Hint returns troubleshooting advice for the pod, which is in the given
 // namespace and is not ready.
-func (p *Pod) Hint(namespace string) string {
+func (p *Pod) TroubleshootingHint(namespace string) string {
 	reason := p.NotReadyReason().Reason
 	switch {
 	case strings.Contains(reason, "Image"):

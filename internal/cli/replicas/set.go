@@ -33,11 +33,11 @@ type Set struct {
 	cancel             context.CancelFunc
 	workers            sync.WaitGroup
 
-	mu       sync.Mutex
-	replicas map[string]*replica // by pod UID and restart count
-	listErr  error
-	totals   *counterTotals
-	changed  chan struct{} // closed and replaced when a replica changes
+	mu         sync.Mutex
+	replicas   map[string]*replica // by pod UID and restart count
+	podListErr error
+	totals     *counterTotals
+	changed    chan struct{} // closed and replaced when a replica changes
 }
 
 // A replica is one run of a pod's proxy container.
@@ -46,11 +46,11 @@ type replica struct {
 	sampleMu sync.Mutex // keeps samples in order
 
 	// The remaining fields are guarded by Set.mu.
-	stop        context.CancelFunc // nil until the container runs
-	tunnel      *kubectl.Tunnel    // nil while disconnected
-	err         error              // why the replica is disconnected, if known
-	terminating bool
-	removed     bool // the pod is gone, or its container has restarted
+	stop          context.CancelFunc   // nil until the container runs
+	portForward   *kubectl.PortForward // nil while disconnected
+	disconnectErr error                // why the replica is disconnected, if known
+	terminating   bool
+	removed       bool // the pod is gone, or its container has restarted
 	// lastSample is the baseline for the next sample, or nil if there is none.
 	lastSample *admin.TopSnapshot
 }
@@ -58,7 +58,7 @@ type replica struct {
 // Follow connects to the pods of a Gateway and tracks them until Close is
 // called. If gateway is empty, it selects the namespace's only waypoint, or the
 // one named "waypoint". It returns an error if no pod can be reached.
-func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
+func FollowGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err
@@ -66,11 +66,11 @@ func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (
 	ctx, cancel := context.WithCancel(ctx)
 	s := &Set{
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
-		replicas: map[string]*replica{}, totals: newTotals(), changed: make(chan struct{}),
+		replicas: map[string]*replica{}, totals: newCounterTotals(), changed: make(chan struct{}),
 	}
 	s.updateReplicas(ctx, pods)
 	s.workers.Go(func() { s.trackPods(ctx, pods) })
-	if err := s.awaitFirstAttempts(ctx); err != nil {
+	if err := s.awaitFirstConnectAttempts(ctx); err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -114,15 +114,15 @@ func DefaultGateway(waypoints []string) string {
 }
 
 // awaitFirstAttempts waits until each replica has connected or failed.
-func (s *Set) awaitFirstAttempts(ctx context.Context) error {
+func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		s.mu.Lock()
 		pending, connected, changed := false, false, s.changed
 		var errs []error
 		for _, r := range s.sortedReplicas() {
-			pending = pending || r.tunnel == nil && r.err == nil
-			connected = connected || r.tunnel != nil
-			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.err))
+			pending = pending || r.portForward == nil && r.disconnectErr == nil
+			connected = connected || r.portForward != nil
+			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.disconnectErr))
 		}
 		if !pending {
 			s.totals.baselineTaken = true
@@ -169,10 +169,10 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 		case r.stop != nil:
 		case p.Running():
 			running, stop := context.WithCancel(ctx)
-			r.stop, r.err = stop, nil
+			r.stop, r.disconnectErr = stop, nil
 			s.workers.Go(func() { s.keepConnected(running, r) })
 		default:
-			r.err = errors.New(p.NotReadyReason().String())
+			r.disconnectErr = errors.New(p.NotReadyReason().String())
 		}
 	}
 	for id, r := range s.replicas {
@@ -182,7 +182,7 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 		}
 	}
 	s.replicas = current
-	s.notify()
+	s.notifyReplicaChange()
 }
 
 // keepConnected connects to a replica, and reconnects with backoff until ctx is
@@ -195,11 +195,11 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 		// Discard the baseline, or all requests during the outage would be
 		// counted in one interval. A pod that is only just starting keeps its
 		// zero baseline.
-		if r.tunnel != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
+		if r.portForward != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
 			r.lastSample = nil
 		}
-		r.tunnel, r.err = nil, err
-		s.notify()
+		r.portForward, r.disconnectErr = nil, err
+		s.notifyReplicaChange()
 		s.mu.Unlock()
 		if time.Since(began) > maxRetryDelay {
 			delay = minRetryDelay
@@ -212,20 +212,20 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 
 // connect forwards a replica's admin port until the tunnel fails.
 func (s *Set) connect(ctx context.Context, r *replica) error {
-	tunnel, err := s.kubectl.Forward(ctx, s.namespace, "pod/"+r.name, AdminPort)
+	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.name, AdminPort)
 	if err != nil {
 		return err
 	}
 	defer tunnel.Close()
 	// The first sample also makes the proxy start counting requests by route.
-	if err := s.sample(ctx, r, tunnel); IsNotFound(err) {
+	if err := s.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
 		return errors.New("it does not run gowaypoint")
 	} else if err != nil {
 		return err
 	}
 	s.mu.Lock()
-	r.tunnel, r.err = tunnel, nil
-	s.notify()
+	r.portForward, r.disconnectErr = tunnel, nil
+	s.notifyReplicaChange()
 	s.mu.Unlock()
 	for {
 		select {
@@ -237,7 +237,7 @@ func (s *Set) connect(ctx context.Context, r *replica) error {
 		terminating := r.terminating
 		s.mu.Unlock()
 		if terminating {
-			if err := s.sample(ctx, r, tunnel); err != nil {
+			if err := s.sampleReplica(ctx, r, tunnel); err != nil {
 				return err
 			}
 		}
@@ -246,7 +246,7 @@ func (s *Set) connect(ctx context.Context, r *replica) error {
 
 // notify wakes the goroutines that wait on s.changed. The caller must hold
 // s.mu.
-func (s *Set) notify() {
+func (s *Set) notifyReplicaChange() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
@@ -260,36 +260,36 @@ func (s *Set) sortedReplicas() []*replica {
 // coverage describes which replicas are included in a merged result. The
 // results map has a nil error for each included replica. The caller must hold
 // s.mu.
-func (s *Set) coverage(results map[*replica]error) *admin.ReplicaCoverage {
+func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage {
 	c := &admin.ReplicaCoverage{}
 	for _, r := range s.sortedReplicas() {
 		err, tried := results[r]
 		switch {
 		case tried && err == nil:
-			c.Covered++
+			c.CoveredCount++
 		case r.terminating:
 			// The pod has exited, but the API does not show that yet.
 			continue
 		default:
-			reason := cmp.Or(r.err, err, errors.New("connecting"))
+			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
 			c.Missing = append(c.Missing, admin.MissingReplica{Pod: r.name, Reason: reason.Error()})
 		}
-		c.Total++
+		c.TotalCount++
 	}
-	if s.listErr != nil {
-		c.Error = "cannot check for new pods: " + s.listErr.Error()
+	if s.podListErr != nil {
+		c.Error = "cannot check for new pods: " + s.podListErr.Error()
 	}
 	return c
 }
 
 // forEachReplica calls f concurrently for every connected replica and returns
 // the error of each call.
-func (s *Set) forEachReplica(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
+func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
 	s.mu.Lock()
 	for _, r := range s.replicas {
-		if tunnel := r.tunnel; tunnel != nil {
+		if tunnel := r.portForward; tunnel != nil {
 			calls.Go(func() {
 				err := f(r, tunnel)
 				s.mu.Lock()
@@ -305,10 +305,10 @@ func (s *Set) forEachReplica(f func(*replica, *kubectl.Tunnel) error) map[*repli
 
 // Get requests an admin endpoint from every replica and returns the response
 // bodies by pod name. It fails only if no replica responds successfully.
-func (s *Set) Get(ctx context.Context, path string) (map[string][]byte, error) {
+func (s *Set) GetFromAll(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
-	results := s.forEachReplica(func(r *replica, tunnel *kubectl.Tunnel) error {
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
 		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
 		if err == nil {
 			mu.Lock()

@@ -13,9 +13,9 @@ import (
 // A tapEvent is a line from one replica's tap stream, or the error that ended
 // that stream.
 type tapEvent struct {
-	from *replica
-	line *admin.TapLine
-	err  error
+	sourceReplica *replica
+	line          *admin.TapLine
+	err           error
 }
 
 // Tap merges the /tap streams of all current and future replicas. It calls emit
@@ -38,19 +38,19 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLi
 		if refresh {
 			s.mu.Lock()
 			for _, r := range s.replicas {
-				if r.tunnel != nil && !active[r] {
+				if r.portForward != nil && !active[r] {
 					active[r] = true
 					streams.Go(func() { s.streamTap(ctx, r, filter, events) })
 				}
 			}
-			coverage := s.coverage(results)
+			coverage := s.replicaCoverage(results)
 			changed = s.changed
 			s.mu.Unlock()
 			switch {
 			case reported == nil && len(results) < len(active): // Some streams are still opening.
-			case reported == nil && coverage.Covered == 0:
+			case reported == nil && coverage.CoveredCount == 0:
 				return errors.New("cannot tap any replica: " + coverage.String())
-			case reported == nil || reported.Covered != coverage.Covered || reported.Total != coverage.Total:
+			case reported == nil || reported.CoveredCount != coverage.CoveredCount || reported.TotalCount != coverage.TotalCount:
 				reported = coverage
 				report(coverage)
 			}
@@ -61,8 +61,8 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLi
 		case <-changed:
 			refresh = true
 		case e := <-events:
-			previous, known := results[e.from]
-			results[e.from], refresh = e.err, !known || previous != nil || e.err != nil
+			previous, known := results[e.sourceReplica]
+			results[e.sourceReplica], refresh = e.err, !known || previous != nil || e.err != nil
 			if e.line != nil {
 				if err := emit(e.line); err != nil {
 					return err
@@ -85,16 +85,16 @@ func (s *Set) streamTap(ctx context.Context, r *replica, filter url.Values, even
 	}
 	for {
 		s.mu.Lock()
-		tunnel, removed := r.tunnel, r.removed
+		tunnel, removed := r.portForward, r.removed
 		s.mu.Unlock()
 		err := errors.New("the connection was lost")
 		if tunnel != nil {
 			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapLine) error {
 				line.Pod = r.name
-				return send(tapEvent{from: r, line: line})
+				return send(tapEvent{sourceReplica: r, line: line})
 			})
 		}
-		if send(tapEvent{from: r, err: err}) != nil || removed || !sleep(ctx, time.Second) {
+		if send(tapEvent{sourceReplica: r, err: err}) != nil || removed || !sleep(ctx, time.Second) {
 			return
 		}
 	}

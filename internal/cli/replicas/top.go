@@ -17,18 +17,18 @@ import (
 func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
-	results := s.forEachReplica(func(r *replica, tunnel *kubectl.Tunnel) error { return s.sample(ctx, r, tunnel) })
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error { return s.sampleReplica(ctx, r, tunnel) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.totals.snapshot()
-	t.Node, t.At, t.Replicas = s.Name(), at, s.coverage(results)
-	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.Replicas.Covered > 0
+	t.Node, t.TakenAt, t.Replicas = s.Name(), at, s.replicaCoverage(results)
+	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.Replicas.CoveredCount > 0
 	for _, r := range s.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastSample != nil && !r.terminating {
 			mergeHealth(t, r.name, r.lastSample)
 		}
 	}
-	if t.State == "" {
+	if t.ServerState == "" {
 		t.NotReadyReason = "no replica is available"
 	}
 	return t
@@ -37,8 +37,8 @@ func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 // mergeHealth adds a replica's state and problems to t. The waypoint is live if
 // any replica is, and connected to istiod only if all replicas are.
 func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
-	if t.State != "LIVE" {
-		t.State, t.NotReadyReason = one.State, one.NotReadyReason
+	if t.ServerState != "LIVE" {
+		t.ServerState, t.NotReadyReason = one.ServerState, one.NotReadyReason
 	}
 	if t.ControlPlane.Connected {
 		t.ControlPlane = one.ControlPlane
@@ -56,7 +56,7 @@ func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
 }
 
 // sample reads a replica's /top and adds the increase to the totals.
-func (s *Set) sample(ctx context.Context, r *replica, tunnel *kubectl.Tunnel) error {
+func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
@@ -67,13 +67,13 @@ func (s *Set) sample(ctx context.Context, r *replica, tunnel *kubectl.Tunnel) er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		if r.tunnel != nil && ctx.Err() == nil {
+		if r.portForward != nil && ctx.Err() == nil {
 			r.lastSample = nil // discard the baseline; see keepConnected
 		}
 		return err
 	}
 	if r.lastSample != nil {
-		s.totals.add(r.lastSample, now)
+		s.totals.addIncrease(r.lastSample, now)
 	}
 	r.lastSample = now
 	return nil

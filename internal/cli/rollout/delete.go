@@ -16,10 +16,10 @@ import (
 // Policies and extensions keep their references to the Gateway. That is
 // harmless, whereas a policy without any target would apply to the whole
 // namespace.
-func Delete(
+func DeleteSteps(
 	ctx context.Context, k kubectl.Command, f *NamespaceState, waypoint string,
 ) (steps []Step, notes []string, err error) {
-	f.readExternalUsers(ctx, k, waypoint)
+	f.readCrossNamespaceUsers(ctx, k, waypoint)
 	return f.planDelete(waypoint)
 }
 
@@ -27,14 +27,14 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	deleted := waypointRef{f.namespaceName(), waypoint}
 	var waits []Step
 	var checks []Step
-	var h handover
+	var h waypointHandover
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
 		// If the remaining waypoint does not exist, UnenforcedAfter reports the
 		// consequences.
 		rest := f.fallbackWaypoint(s, deleted)
-		if returnsTraffic(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
+		if shiftsTrafficBack(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c Step) bool { return c.readiness.waypoint == rest }) {
 			checks = append(checks, f.awaitFallbackStep(rest))
 		}
@@ -46,7 +46,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	}
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
-	for _, list := range [][]kubeObject{services, f.meshEntries, f.externalUsers, {f.Namespace}} {
+	for _, list := range [][]kubeObject{services, f.meshEntries, f.crossNamespaceUsers, {f.Namespace}} {
 		for i := range list {
 			o := &list[i]
 			relabelled, rest := f.unbindSteps(o, deleted)
@@ -72,7 +72,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 			pods = append(pods, &f.Pods[i])
 		}
 	}
-	labelled, notes, err := f.labelPods(pods, "")
+	labelled, notes, err := f.podLabelSteps(pods, "")
 	if err != nil {
 		return nil, nil, err
 	}

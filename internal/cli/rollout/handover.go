@@ -20,7 +20,7 @@ const propagationDelay = 2 * time.Second
 // with weight 0 avoids that, because it is configured for the Service but
 // receives no traffic. Istio versions before 1.32 ignore the canary, so these
 // steps have no effect there.
-type handover struct {
+type waypointHandover struct {
 	prepareSteps []Step // configure the waypoint that gains traffic
 	shiftSteps   []Step // move the traffic while both waypoints are configured
 }
@@ -28,14 +28,14 @@ type handover struct {
 // addService plans the steps that send percent of the connections of Service s
 // to the waypoint to. It returns the Service as it will be after the handover,
 // when only the final labels remain to be set.
-func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, percent int) (*kubeObject, error) {
+func (h *waypointHandover) addService(f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int) (*kubeObject, error) {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
-	rest := f.fallbackWaypoint(s, to)
+	rest := f.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := f.Namespace.Metadata.Labels[canaryLabel]
-	resumed := own == to && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
+	resumed := own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
 	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary ||
-		shared && canary != to && !resumed {
+		shared && canary != newWaypoint && !resumed {
 		// There is no second waypoint, or the canary label is in use.
 		return s, nil
 	}
@@ -56,18 +56,18 @@ func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, 
 	}
 	weight := strconv.Itoa(percent)
 	switch {
-	case own == to && percent < 100:
+	case own == newWaypoint && percent < 100:
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
 		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
-			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: to.name},
+			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
-	case own == to, !shared && percent == 0:
+	case own == newWaypoint, !shared && percent == 0:
 	default:
 		if !shared {
-			prepare(to)
+			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
 			record(&h.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
@@ -82,7 +82,7 @@ func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, 
 }
 
 // steps returns the steps of both phases, each followed by a pause.
-func (h *handover) steps() (steps []Step) {
+func (h *waypointHandover) steps() (steps []Step) {
 	for _, phase := range [][]Step{h.prepareSteps, h.shiftSteps} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []Step{pauseStep(propagationDelay)})
@@ -94,10 +94,10 @@ func (h *handover) steps() (steps []Step) {
 // returnsTraffic reports whether giving the waypoint to the specified
 // percentage of Service s moves connections back to the Service's other
 // waypoint.
-func returnsTraffic(s *kubeObject, to waypointRef, percent int) bool {
+func shiftsTrafficBack(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
 	// Istio ignores an invalid weight, too.
 	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation])
-	return own == to && percent < 100 || canary == to && percent < current
+	return own == newWaypoint && percent < 100 || canary == newWaypoint && percent < current
 }

@@ -18,7 +18,7 @@ type NamespaceState struct {
 	Pods, Services []kubeObject
 	// Timeout limits each wait for a waypoint's pods. Zero means
 	// DefaultTimeout.
-	Timeout time.Duration
+	PodWaitTimeout time.Duration
 
 	// meshEntries are the ServiceEntries and WorkloadEntries, which can use a
 	// waypoint as Services do.
@@ -30,7 +30,7 @@ type NamespaceState struct {
 	extensions []kubeObject // objects of extensionKinds
 	// externalUsers are the objects in other namespaces whose labels name a
 	// waypoint of this namespace.
-	externalUsers []kubeObject
+	crossNamespaceUsers []kubeObject
 
 	networkPolicies []kubeObject
 	// extensionErrors are the errors from reading resources that could deny
@@ -96,7 +96,7 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 
 // readExternalUsers finds the objects in other namespaces whose labels name
 // waypoint. They can use the waypoint only if its Gateway permits that.
-func (f *NamespaceState) readExternalUsers(ctx context.Context, k kubectl.Command, waypoint string) {
+func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
 		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l",
@@ -106,7 +106,7 @@ func (f *NamespaceState) readExternalUsers(ctx context.Context, k kubectl.Comman
 		}
 		for _, o := range all.Items {
 			if o.namespace() != f.namespaceName() {
-				f.externalUsers = append(f.externalUsers, o)
+				f.crossNamespaceUsers = append(f.crossNamespaceUsers, o)
 			}
 		}
 	}

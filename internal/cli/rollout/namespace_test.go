@@ -94,8 +94,8 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 			marked[j].Args = append([]string{marked[j].Args[0], fmt.Sprintf("step-%d", j)}, marked[j].Args[1:]...)
 			// The fake kubectl records every step as a call.
 			marked[j].readiness, marked[j].delay = nil, 0
-			if marked[j].Until != nil {
-				marked[j].Until = &OutputCondition{Substring: "done"}
+			if marked[j].RepeatUntil != nil {
+				marked[j].RepeatUntil = &OutputCondition{Substring: "done"}
 			}
 		}
 		log := t.TempDir() + "/calls"

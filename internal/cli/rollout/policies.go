@@ -20,7 +20,7 @@ var extensionKinds = []string{
 
 // entryKinds are the resource kinds, other than Services and pods, that can use
 // a waypoint.
-var entryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
+var meshEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
 // networkPolicyKind is the resource kind of NetworkPolicies. They select pods
 // by label, so one can apply to the pods of a single waypoint.
@@ -31,7 +31,7 @@ const networkPolicyKind = "networkpolicies.networking.k8s.io"
 // because some may not be installed or readable. An error matters only if a
 // Service leaves a waypoint, so it is saved for retargetPolicies.
 func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
-	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicyKind})
+	kinds := slices.Concat(extensionKinds, meshEntryKinds, []string{networkPolicyKind})
 	var all objectList
 	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
 		f.addObjects(all.Items)
@@ -61,16 +61,16 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.
 func (f *NamespaceState) retargetPolicies(
-	to waypointRef, objects []*kubeObject,
+	newWaypoint waypointRef, objects []*kubeObject,
 ) (steps []Step, notes []string, err error) {
 	var oldWaypoints []string
 	for _, moved := range objects {
 		old := f.waypointOf(moved)
 		switch {
-		case old == waypointRef{} || old == to:
-		case old.namespace != to.namespace:
+		case old == waypointRef{} || old == newWaypoint:
+		case old.namespace != newWaypoint.namespace:
 			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
-				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace,
+				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, newWaypoint.namespace,
 				waypointNamespaceLabel)
 		case !slices.Contains(oldWaypoints, old.name):
 			oldWaypoints = append(oldWaypoints, old.name)
@@ -82,20 +82,20 @@ func (f *NamespaceState) retargetPolicies(
 	if f.extensionErrors != nil {
 		return nil, nil, fmt.Errorf("cannot read all resources that may target waypoint %s, so waypoint %s might "+
 			"allow requests that are denied today; rerun the command with permission to read them:\n%s",
-			strings.Join(oldWaypoints, ", "), to.name, strings.Join(f.extensionErrors, "\n"))
+			strings.Join(oldWaypoints, ", "), newWaypoint.name, strings.Join(f.extensionErrors, "\n"))
 	}
-	if err := f.checkNetworkPolicies(oldWaypoints, to.name); err != nil {
+	if err := f.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err
 	}
 	for _, p := range slices.Concat(f.policies, f.extensions) {
-		if p.namespace() != to.namespace || p.targetsGateway(to.name) ||
+		if p.namespace() != newWaypoint.namespace || p.targetsGateway(newWaypoint.name) ||
 			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue
 		}
-		refs := append(p.targetRefs(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: to.name})
+		refs := append(p.targetRefs(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: newWaypoint.name})
 		if len(refs) > maxTargetRefs {
 			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d "+
-				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, to.name, maxTargetRefs)
+				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, newWaypoint.name, maxTargetRefs)
 		}
 		spec := jsonObject{"targetRefs": refs}
 		if p.Spec.TargetRef != nil {
@@ -103,7 +103,7 @@ func (f *NamespaceState) retargetPolicies(
 		}
 		steps = append(steps, patchStep(&p, jsonObject{"spec": spec}))
 		notes = append(notes, fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its "+
-			"manifest, or the next kubectl apply will remove it", p.Kind, p.Metadata.Name, to.name))
+			"manifest, or the next kubectl apply will remove it", p.Kind, p.Metadata.Name, newWaypoint.name))
 	}
 	return steps, notes, nil
 }

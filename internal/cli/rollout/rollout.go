@@ -30,12 +30,12 @@ type Options struct {
 	// Revision is the revision of the istiod that deploys the waypoint. The
 	// default is the revision of the Services' current waypoint, or else that
 	// of the namespace.
-	Revision string
+	IstiodRevision string
 }
 
 // maxNameLength is the maximum length of a Service name and of a label value.
 // istiod derives both from the Gateway's name.
-const maxNameLength = 63
+const maxGatewayNameLength = 63
 
 var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 
@@ -45,7 +45,7 @@ var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 // unique.
 func WaypointName(account string) string {
 	name := account + "-waypoint"
-	if len(name) <= maxNameLength && serviceNamePattern.MatchString(name) {
+	if len(name) <= maxGatewayNameLength && serviceNamePattern.MatchString(name) {
 		return name
 	}
 	end := fmt.Sprintf("-%x-waypoint", sha256.Sum256([]byte(account)))
@@ -54,7 +54,7 @@ func WaypointName(account string) string {
 	if serviceNamePattern.MatchString(name[3:]) {
 		name = name[3:]
 	}
-	return strings.TrimRight(name[:min(len(name), maxNameLength-len(end))], "-") + end
+	return strings.TrimRight(name[:min(len(name), maxGatewayNameLength-len(end))], "-") + end
 }
 
 // resolveWaypoint sets o.Waypoint to its default if it is empty, validates the
@@ -63,10 +63,10 @@ func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 	if o.Waypoint == "" {
 		o.Waypoint = WaypointName(o.Account)
 	}
-	if len(o.Waypoint) > maxNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
+	if len(o.Waypoint) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
 		return waypointRef{},
 			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
-				"letters, digits and dashes", o.Waypoint, maxNameLength)
+				"letters, digits and dashes", o.Waypoint, maxGatewayNameLength)
 	}
 	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
 		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint,
@@ -86,13 +86,13 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		return nil, nil,
 			fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
 	}
-	to, err := o.resolveWaypoint(f)
+	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	if g := f.findGateway(to.name); g != nil && g.isSelfManaged() {
+	if g := f.findGateway(newWaypoint.name); g != nil && g.isSelfManaged() {
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
-			"use \"waypoint canary --name %[1]s\" to send it traffic", to.name)
+			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
 	services, notes, err := f.servicesForAccount(o.Account)
 	if err != nil {
@@ -116,7 +116,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 			pods = append(pods, p)
 		}
 	}
-	steps, more, err := f.retargetPolicies(to, append(moved, pods...))
+	steps, more, err := f.retargetPolicies(newWaypoint, append(moved, pods...))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -125,8 +125,8 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.awaitImageStep(to, &o.Image), awaitProgrammedStep(to))
-	sent, err := f.shiftTraffic(services, to, o.Percent)
+	steps = append(steps, gatewayStep, f.awaitImageStep(newWaypoint, &o.Image), awaitProgrammedStep(newWaypoint))
+	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -136,7 +136,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 			"restarts the pods")
 		return steps, notes, nil
 	}
-	labelled, more, err := f.labelPods(pods, o.Waypoint)
+	labelled, more, err := f.podLabelSteps(pods, o.Waypoint)
 	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
 		"added to their pod templates"), err
 }
@@ -144,19 +144,19 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 // shiftTraffic returns the steps that send percent of the Services' connections
 // to the waypoint to. All precondition checks are first, so that a failed check
 // changes no label. The waits for istiod are last.
-func (f *NamespaceState) shiftTraffic(services []*kubeObject, to waypointRef, percent int) ([]Step, error) {
+func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypointRef, percent int) ([]Step, error) {
 	var checks, changes, waits []Step
-	var h handover
+	var h waypointHandover
 	for _, s := range services {
-		handedOver, err := h.addService(f, s, to, percent)
+		handedOver, err := h.addService(f, s, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
-		first, then, err := f.serviceTrafficSteps(handedOver, to, percent)
+		first, then, err := f.serviceTrafficSteps(handedOver, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
-		if rest := f.fallbackWaypoint(s, to); rest != (waypointRef{}) && returnsTraffic(s, to, percent) {
+		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) && shiftsTrafficBack(s, newWaypoint, percent) {
 			first = slices.Insert(first, 0, f.awaitFallbackStep(rest))
 		}
 		for _, step := range first {
@@ -234,8 +234,8 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 // would otherwise ignore the new Gateway. It returns "" if there is neither. A
 // revision label on the namespace already applies to every Gateway in it.
 func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
-	if o.Revision != "" {
-		return o.Revision
+	if o.IstiodRevision != "" {
+		return o.IstiodRevision
 	}
 	for _, s := range services {
 		if p := f.waypointOf(s); p.namespace == f.namespaceName() {
@@ -253,7 +253,7 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 // Services' only waypoint. Percentages in between require Istio 1.32; earlier
 // versions ignore them.
 func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
-	to, err := o.resolveWaypoint(f)
+	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -263,7 +263,7 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 		s := &f.Services[i]
 		own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 		canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
-		if (own == to || canary == to) && !slices.Contains(services, s) {
+		if (own == newWaypoint || canary == newWaypoint) && !slices.Contains(services, s) {
 			services, err = append(services, s), nil
 		}
 	}
@@ -276,17 +276,17 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 	}
 	if o.Percent > 0 {
 		var more []string
-		if steps, more, err = f.retargetPolicies(to, services); err != nil {
+		if steps, more, err = f.retargetPolicies(newWaypoint, services); err != nil {
 			return nil, nil, err
 		}
 		var image *string
-		if g := f.findGateway(to.name); !g.isSelfManaged() &&
+		if g := f.findGateway(newWaypoint.name); !g.isSelfManaged() &&
 			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
-		notes, steps = append(notes, more...), append(steps, f.awaitImageStep(to, image), awaitProgrammedStep(to))
+		notes, steps = append(notes, more...), append(steps, f.awaitImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
 	}
-	sent, err := f.shiftTraffic(services, to, o.Percent)
+	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
 	return append(steps, sent...), notes, err
 }
 

@@ -229,13 +229,13 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.externalUsers = []kubeObject{}
+	f.crossNamespaceUsers = []kubeObject{}
 	var other kubeObject
 	if err := json.Unmarshal(
 		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.externalUsers = append(f.externalUsers, other)
+	f.crossNamespaceUsers = append(f.crossNamespaceUsers, other)
 	steps, _, err := f.planDelete("own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
@@ -289,7 +289,7 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 func TestGatewayGetsRevisionLabel(t *testing.T) {
 	f := shopState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
-	for want, o := range map[string]Options{"istio.io/rev: blue": {}, "istio.io/rev: green": {Revision: "green"}} {
+	for want, o := range map[string]Options{"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"}} {
 		o.Account, o.For = "cart", "service"
 		steps, _, err := Apply(f, o)
 		if err != nil || !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Stdin, want) }) {

@@ -22,7 +22,7 @@ const (
 )
 
 // A Check is one observation about a waypoint.
-type Check struct {
+type StatusCheck struct {
 	// Name is the kind of check, such as "replicas" or "certificate".
 	Name    string      `json:"name"`
 	Result  CheckResult `json:"result"`
@@ -32,49 +32,49 @@ type Check struct {
 }
 
 // A Report is the result of [Status]. Scripts rely on its JSON keys.
-type Report struct {
-	Namespace string  `json:"namespace"`
-	Gateway   string  `json:"gateway"`
-	OK        bool    `json:"ok"`
-	Checks    []Check `json:"checks"`
+type StatusReport struct {
+	Namespace string        `json:"namespace"`
+	Gateway   string        `json:"gateway"`
+	OK        bool          `json:"ok"`
+	Checks    []StatusCheck `json:"checks"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
 }
 
-func (r *Report) addPassed(name, message string) { r.addCheck(name, Passed, message, "") }
+func (r *StatusReport) addPassedCheck(name, message string) { r.addCheck(name, Passed, message, "") }
 
-func (r *Report) addCheck(name string, result CheckResult, message, hint string) {
-	r.Checks = append(r.Checks, Check{name, result, message, hint})
+func (r *StatusReport) addCheck(name string, result CheckResult, message, hint string) {
+	r.Checks = append(r.Checks, StatusCheck{name, result, message, hint})
 	r.OK = r.OK && result != Failed
 }
 
 // Status checks whether a waypoint works, using the observed state of the
 // cluster and of each replica. An empty name selects the default waypoint. The
 // error is non-nil only if the namespace cannot be read.
-func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*Report, error) {
+func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*StatusReport, error) {
 	f, err := ReadNamespace(ctx, k, namespace)
 	if err != nil {
 		return nil, err
 	}
 	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypointNames()))
-	r := &Report{Namespace: namespace, Gateway: waypoint, OK: true}
+	r := &StatusReport{Namespace: namespace, Gateway: waypoint, OK: true}
 	if !r.checkGateway(f) {
 		return r, nil
 	}
-	w, err := readWorkload(ctx, k, waypointRef{namespace, waypoint})
+	w, err := readWaypointWorkload(ctx, k, waypointRef{namespace, waypoint})
 	if err != nil {
 		return nil, err
 	}
 	r.checkWorkload(f.findGateway(waypoint), w)
-	f.readExternalUsers(ctx, k, waypoint)
+	f.readCrossNamespaceUsers(ctx, k, waypoint)
 	services := r.checkTraffic(f)
-	r.checkProxies(readProxies(ctx, k, namespace, w.pods))
+	r.checkProxies(readProxyStatuses(ctx, k, namespace, w.pods))
 	r.checkPolicies(f, services)
 	return r, ctx.Err()
 }
 
 // checkGateway reports whether the Gateway exists and is a waypoint.
-func (r *Report) checkGateway(f *NamespaceState) bool {
+func (r *StatusReport) checkGateway(f *NamespaceState) bool {
 	switch g := f.findGateway(r.Gateway); {
 	case g == nil:
 		r.addCheck("gateway", Failed,
@@ -96,19 +96,19 @@ func (r *Report) checkGateway(f *NamespaceState) bool {
 
 // checkCondition adds a check that passes if the status condition of o with the
 // given kind is true. The claim is the check's message.
-func (r *Report) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
+func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
 	switch c := o.findCondition(kind); {
 	case c == nil:
 		r.addCheck(name, Failed, claim+": not confirmed by istiod", hint)
 	case c.Status != "True":
 		r.addCheck(name, Failed, fmt.Sprintf("%s: no (%s: %s)", claim, c.Reason, c.Message), hint)
 	default:
-		r.addPassed(name, claim)
+		r.addPassedCheck(name, claim)
 	}
 }
 
 // checkWorkload checks the number, the state and the images of the pods.
-func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
+func (r *StatusReport) checkWorkload(g *kubeObject, w *waypointWorkload) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
 	if d != nil {
@@ -120,7 +120,7 @@ func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
 	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
 		r.addCheck("replicas", Failed, message, describe)
 	} else {
-		r.addPassed("replicas", message)
+		r.addPassedCheck("replicas", message)
 	}
 	if d != nil && d.creationError() != "" {
 		r.addCheck("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
@@ -134,15 +134,15 @@ func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
 			images = append(images, p.Image())
 		case p.NotReadyReason().Failing:
 			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(),
-				p.Hint(r.Namespace))
+				p.TroubleshootingHint(r.Namespace))
 		default:
 			r.addCheck("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.NotReadyReason().String(),
-				p.Hint(r.Namespace))
+				p.TroubleshootingHint(r.Namespace))
 		}
 	}
 	slices.Sort(images)
 	for _, image := range slices.Compact(images) {
-		r.addPassed("image", "running image: "+image)
+		r.addPassedCheck("image", "running image: "+image)
 	}
 	if d != nil {
 		r.checkRequestedImage(g, w)
@@ -151,7 +151,7 @@ func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
 
 // checkRequestedImage checks that the ready pods run the image that the Gateway
 // and the Deployment specify.
-func (r *Report) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
+func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
@@ -177,7 +177,7 @@ func (r *Report) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 
 // checkPolicies lists the policies and extensions that target the waypoint or
 // one of its Services.
-func (r *Report) checkPolicies(f *NamespaceState, services []string) {
+func (r *StatusReport) checkPolicies(f *NamespaceState, services []string) {
 	for _, p := range slices.Concat(f.policies, f.extensions) {
 		for _, ref := range p.targetRefs() {
 			target := strings.ToLower(ref.Kind) + " " + ref.Name
@@ -193,7 +193,7 @@ func (r *Report) checkPolicies(f *NamespaceState, services []string) {
 				}
 				r.checkCondition("policy", &p, "WaypointAccepted", claim, "Check the policy's targetRefs.")
 			default:
-				r.addPassed("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
+				r.addPassedCheck("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
 			}
 		}
 	}

@@ -25,13 +25,13 @@ type proxyStatus struct {
 	ready        bool
 	err          error
 	version      string
-	top          *admin.TopSnapshot // nil if the proxy is Envoy
+	topSnapshot  *admin.TopSnapshot // nil if the proxy is Envoy
 	certExpiry   time.Time          // zero if there is no certificate
 	requestCount float64
 }
 
 // readProxies queries the admin ports of all running pods, a few at a time.
-func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
+func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
 	var proxies []*proxyStatus
 	var reads sync.WaitGroup
 	slots := make(chan struct{}, 8) // Each read runs a kubectl process.
@@ -54,17 +54,17 @@ func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods 
 // fetch reads the replica's admin port through kubectl port-forward, or through
 // kubectl exec if the user is not permitted to forward ports.
 func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace string) error {
-	tunnel, err := k.Forward(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
+	tunnel, err := k.ForwardPort(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
 	if err == nil {
 		defer tunnel.Close()
-		return p.readEndpoints(func(path string) ([]byte, error) {
+		return p.readAdminEndpoints(func(path string) ([]byte, error) {
 			return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path)
 		})
 	}
 	if !kubectl.IsForbidden(err) {
 		return err
 	}
-	execErr := p.readEndpoints(func(path string) ([]byte, error) {
+	execErr := p.readAdminEndpoints(func(path string) ([]byte, error) {
 		return k.Run(ctx, "", "exec", "-n", namespace, p.pod, "-c", replicas.ProxyContainer, "--",
 			"pilot-agent", "request", "GET", path)
 	})
@@ -78,7 +78,7 @@ var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_conne
 
 // readEndpoints fills in p from the admin endpoints, which it requests with
 // get.
-func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error {
+func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) error {
 	decode := func(path string, v any) error {
 		body, err := get(path)
 		if err != nil {
@@ -98,8 +98,8 @@ func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error
 		p.version = parts[1]
 	}
 	if strings.HasPrefix(parts[len(parts)-1], "go") {
-		p.top = &admin.TopSnapshot{}
-		if err := decode("top", p.top); err != nil {
+		p.topSnapshot = &admin.TopSnapshot{}
+		if err := decode("top", p.topSnapshot); err != nil {
 			return err
 		}
 	}
@@ -129,7 +129,7 @@ func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error
 
 // checkProxies adds the checks that are based on the state that each replica
 // reports.
-func (r *Report) checkProxies(proxies []*proxyStatus) {
+func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 	requests, reached := 0.0, 0
 	for _, p := range proxies {
 		switch {
@@ -147,7 +147,7 @@ func (r *Report) checkProxies(proxies []*proxyStatus) {
 	}
 	message := fmt.Sprintf("requests and TCP connections handled by the current pods: %.0f", requests)
 	if requests > 0 {
-		r.addPassed("traffic", message)
+		r.addPassedCheck("traffic", message)
 	} else if reached > 0 {
 		r.addCheck("traffic", Warning, message,
 			"This is normal for new pods. Otherwise, check that the clients are in "+
@@ -155,29 +155,29 @@ func (r *Report) checkProxies(proxies []*proxyStatus) {
 	}
 }
 
-func (r *Report) logHint(p *proxyStatus) string {
+func (r *StatusReport) logHint(p *proxyStatus) string {
 	return fmt.Sprintf("Check its log: kubectl logs -n %s %s", r.Namespace, p.pod)
 }
 
-func (r *Report) checkProxy(p *proxyStatus) {
+func (r *StatusReport) checkProxy(p *proxyStatus) {
 	pod, failure := "pod "+p.pod, Failed
 	// A starting pod has no connection or certificate yet, and gets no traffic.
 	if !p.ready {
 		failure = Warning
 	}
 	switch {
-	case p.top == nil:
+	case p.topSnapshot == nil:
 		r.addCheck("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
 			"Check it with: istioctl proxy-status")
-	case p.top.NotReadyReason != "":
+	case p.topSnapshot.NotReadyReason != "":
 		r.addCheck("proxy", failure,
-			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.NotReadyReason, r.logHint(p))
+			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.topSnapshot.NotReadyReason, r.logHint(p))
 	default:
-		r.addPassed("proxy", pod+" runs gowaypoint "+p.version)
+		r.addPassedCheck("proxy", pod+" runs gowaypoint "+p.version)
 	}
 	const caHint = "Check the logs of istiod or your CA."
 	switch expires := p.certExpiry.UTC().Format(time.RFC3339); {
-	case p.certExpiry.IsZero() && p.top == nil:
+	case p.certExpiry.IsZero() && p.topSnapshot == nil:
 		// Envoy requests none until a Service uses it.
 		r.addCheck("certificate", Warning, pod+" has no certificate", caHint)
 	case p.certExpiry.IsZero():
@@ -185,16 +185,16 @@ func (r *Report) checkProxy(p *proxyStatus) {
 	case time.Until(p.certExpiry) <= 0:
 		r.addCheck("certificate", Failed, pod+" has a certificate that expired at "+expires, caHint)
 	default:
-		r.addPassed("certificate", pod+" has a certificate that is valid until "+expires)
+		r.addPassedCheck("certificate", pod+" has a certificate that is valid until "+expires)
 	}
-	if p.top == nil {
+	if p.topSnapshot == nil {
 		return
 	}
-	if p.top.ControlPlane.Connected {
-		r.addPassed("istiod", pod+" is connected to istiod")
+	if p.topSnapshot.ControlPlane.Connected {
+		r.addPassedCheck("istiod", pod+" is connected to istiod")
 	} else {
 		r.addCheck("istiod", failure,
-			strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.ControlPlane.Error, ": "),
+			strings.TrimSuffix(pod+" is not connected to istiod: "+p.topSnapshot.ControlPlane.Error, ": "),
 			"Check that istiod is running and that the pod can reach it on port 15012.")
 	}
 	r.checkProblems(p)
@@ -202,13 +202,13 @@ func (r *Report) checkProxy(p *proxyStatus) {
 
 // checkProblems adds a check for each problem that the replica p reports about
 // itself.
-func (r *Report) checkProblems(p *proxyStatus) {
-	if !slices.ContainsFunc(p.top.Problems, func(problem problems.Problem) bool {
+func (r *StatusReport) checkProblems(p *proxyStatus) {
+	if !slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
 	}) {
-		r.addPassed("configuration", "pod "+p.pod+" has rejected no configuration")
+		r.addPassedCheck("configuration", "pod "+p.pod+" has rejected no configuration")
 	}
-	for _, problem := range p.top.Problems {
+	for _, problem := range p.topSnapshot.Problems {
 		name, result, text := "proxy", Failed, problem.Reason
 		switch problem.Kind {
 		case problems.IstiodUnreachable:

@@ -18,7 +18,7 @@ const healthyShop = `
 
 // unpassedChecks returns the checks of r that did not pass, as space-separated
 // name=result pairs.
-func unpassedChecks(t *testing.T, r *Report) string {
+func unpassedChecks(t *testing.T, r *StatusReport) string {
 	t.Helper()
 	var words []string
 	for _, c := range r.Checks {
@@ -51,7 +51,7 @@ func TestStatusOfTraffic(t *testing.T) {
 			"enrollment=warning",
 		},
 	} {
-		r := &Report{Namespace: "shop", Gateway: "waypoint", OK: true}
+		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
 		r.checkTraffic(parseState(t, strings.Replace(healthyShop, c.from, c.to, 1)))
 		if got := unpassedChecks(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
 			t.Errorf("%s: got %q and OK %v, want %q\n%+v", c.name, got, r.OK, c.want, r.Checks)
@@ -73,7 +73,7 @@ func TestStatusOfImages(t *testing.T) {
 		},
 		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},
 	} {
-		r, gateway := &Report{}, &kubeObject{}
+		r, gateway := &StatusReport{}, &kubeObject{}
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
 		r.checkWorkload(gateway, c.workload)
 		if got := unpassedChecks(t, r); got != c.want {
@@ -105,14 +105,14 @@ func TestStatusOfReplicas(t *testing.T) {
 	} {
 		proxies := []*proxyStatus{{pod: "a", ready: true}, {pod: "b", ready: true}}
 		for i, p := range proxies {
-			p.err = p.readEndpoints(func(path string) ([]byte, error) {
+			p.err = p.readAdminEndpoints(func(path string) ([]byte, error) {
 				if path, _, _ = strings.Cut(path, "?"); i == 1 && path == c.path {
 					return []byte(c.body), nil
 				}
 				return []byte(healthy[path]), nil
 			})
 		}
-		r := &Report{}
+		r := &StatusReport{}
 		r.checkProxies(proxies)
 		if got := unpassedChecks(t, r); got != c.want {
 			t.Errorf("/%s is %s: got %q, want %q", c.path, c.body, got, c.want)

@@ -18,7 +18,7 @@ const (
 
 // checkTraffic checks that traffic is directed to the waypoint, and returns the
 // names of the Services that use it.
-func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
+func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 	here := waypointRef{r.Namespace, r.Gateway}
 	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")
 	before := len(r.Checks)
@@ -28,21 +28,21 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 		switch {
 		case o.Kind == "WorkloadEntry":
 			if f.waypointOf(&o) == here && (handles == "workload" || handles == "all") {
-				r.addPassed("binding", describeObject(&o)+" uses the waypoint")
+				r.addPassedCheck("binding", describeObject(&o)+" uses the waypoint")
 			}
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
 		case !labeled && handles == "workload":
 			// The namespace's label is meant for its pods.
-		case r.checkBinding(&o, f.waypointOf(&o)) && o.Kind == "Service":
+		case r.checkWaypointBinding(&o, f.waypointOf(&o)) && o.Kind == "Service":
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
-	for i := range f.externalUsers {
-		o := &f.externalUsers[i]
+	for i := range f.crossNamespaceUsers {
+		o := &f.crossNamespaceUsers[i]
 		if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); o.Kind != "Namespace" {
-			r.checkBinding(o, own)
+			r.checkWaypointBinding(o, own)
 		} else if own == here {
-			r.addPassed("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
+			r.addPassedCheck("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
 		}
 	}
 	var clients []*kubeObject
@@ -65,7 +65,7 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 	label := useWaypointLabel + "=" + r.Gateway
 	switch {
 	case direct > 0:
-		r.addPassed("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
+		r.addPassedCheck("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
 	case len(r.Checks) > before:
 	case f.namespaceWaypoint() == here:
 		r.addCheck("binding", Warning, "the namespace is labeled to use the waypoint, but nothing in it does",
@@ -74,14 +74,14 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 		r.addCheck("binding", Failed, "no Service or pod uses the waypoint",
 			"Add the label "+label+" to the namespace, a Service or a pod.")
 	}
-	r.checkEnrollment(f, pods, clients)
+	r.checkAmbientEnrollment(f, pods, clients)
 	return names
 }
 
 // checkBinding checks that istiod has bound the Service or ServiceEntry o,
 // whose primary waypoint is own, to the waypoint being checked. It reports
 // whether o is labeled to use that waypoint, as its primary or as its canary.
-func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
+func (r *StatusReport) checkWaypointBinding(o *kubeObject, own waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {
 		name += " in namespace " + o.namespace()
@@ -109,7 +109,7 @@ func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
 // isEnrolled reports whether ztunnel handles the traffic of pod p. It checks
 // the labels as well as the annotation, because the annotation is not removed
 // if istio-cni is not running.
-func (f *NamespaceState) isEnrolled(p *kubeObject) bool {
+func (f *NamespaceState) isInAmbientMesh(p *kubeObject) bool {
 	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
 	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
@@ -117,7 +117,7 @@ func (f *NamespaceState) isEnrolled(p *kubeObject) bool {
 // checkEnrollment checks that the pods behind the waypoint, and the namespace's
 // other pods, are in the ambient mesh. Only ztunnel sends traffic to a
 // waypoint.
-func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
+func (r *StatusReport) checkAmbientEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
 		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " +
@@ -126,7 +126,7 @@ func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObj
 	var outside, bypassing []string
 	for _, p := range backends {
 		switch {
-		case f.isEnrolled(p):
+		case f.isInAmbientMesh(p):
 		case p.Metadata.Annotations[sidecarStatusAnnotation] != "":
 			// A sidecar pod is in the mesh, but its own requests bypass
 			// waypoints.
@@ -140,11 +140,11 @@ func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObj
 			"pods behind the waypoint are not in the ambient mesh, so requests can bypass "+
 				"its policies: "+abbreviateNames(outside), hint)
 	} else if n := len(backends) - len(bypassing); n > 0 {
-		r.addPassed("enrollment",
+		r.addPassedCheck("enrollment",
 			fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
 	}
 	for _, p := range clients {
-		if !f.isEnrolled(p) {
+		if !f.isInAmbientMesh(p) {
 			bypassing = append(bypassing, p.Metadata.Name)
 		}
 	}

@@ -20,7 +20,7 @@ type Step struct {
 	Stdin string // a manifest for standard input
 	// Until, if not nil, repeats the invocation until its output meets the
 	// condition. Otherwise the invocation runs once.
-	Until *OutputCondition
+	RepeatUntil *OutputCondition
 	// change describes the step's effect on the cluster. It is nil for a step
 	// that only waits.
 	change *objectChange
@@ -62,13 +62,13 @@ func (s *Step) ShellCommand(k kubectl.Command) string {
 	case s.delay > 0:
 		return strings.Join(s.Args, " ")
 	case s.readiness != nil:
-		for _, args := range slices.Backward(s.readiness.scriptPrelude()) {
+		for _, args := range slices.Backward(s.readiness.preliminaryKubectlCalls()) {
 			line = k.CommandLine(args...) + "\n" + line
 		}
-	case s.Until != nil && s.Until.Absent:
-		return "while " + line + " | grep -qF " + query.ShellQuote(s.Until.Substring) + "; do sleep 1; done"
-	case s.Until != nil:
-		return "until " + line + " | grep -qF " + query.ShellQuote(s.Until.Substring) + "; do sleep 1; done"
+	case s.RepeatUntil != nil && s.RepeatUntil.Absent:
+		return "while " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
+	case s.RepeatUntil != nil:
+		return "until " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
 	case s.Stdin != "":
 		line += " <<'EOF'\n" + strings.TrimSpace(s.Stdin) + "\nEOF"
 	}
@@ -88,7 +88,7 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 		switch s := &steps[i]; {
 		case s.readiness != nil:
 			read := func(ctx context.Context) (*waypointWorkload, error) {
-				return readWorkload(ctx, k, s.readiness.waypoint)
+				return readWaypointWorkload(ctx, k, s.readiness.waypoint)
 			}
 			// All readiness waits precede the first change to a Service or a
 			// pod.
@@ -101,7 +101,7 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 				err = ctx.Err()
 			case <-time.After(s.delay):
 			}
-		case s.Until != nil:
+		case s.RepeatUntil != nil:
 			err = s.pollUntilMet(ctx, k)
 		default:
 			var output []byte
@@ -128,7 +128,7 @@ func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 		case err != nil:
 			return err
 		}
-		if last = string(b); s.Until.isMet(last) {
+		if last = string(b); s.RepeatUntil.isMet(last) {
 			return nil
 		}
 		select {
@@ -141,16 +141,16 @@ func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 // labelStep returns a step that sets the given labels on o in one update. A nil
 // value removes the label.
 func labelStep(o *kubeObject, labels jsonObject) Step {
-	return metadataStep("label", "labels", o, labels)
+	return metadataUpdateStep("label", "labels", o, labels)
 }
 
 // annotateStep returns a step that sets the given annotations on o in one
 // update. A nil value removes the annotation.
 func annotateStep(o *kubeObject, annotations jsonObject) Step {
-	return metadataStep("annotate", "annotations", o, annotations)
+	return metadataUpdateStep("annotate", "annotations", o, annotations)
 }
 
-func metadataStep(verb, field string, o *kubeObject, values jsonObject) Step {
+func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) Step {
 	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
 	if o.Kind != "Namespace" {
 		args = append(args, "-n", o.Metadata.Namespace)
@@ -216,6 +216,6 @@ func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 		},
 		// istiod's message is "Successfully attached to waypoint shop/cart",
 		// possibly followed by ". " and more text.
-		Until: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
+		RepeatUntil: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
 	}
 }

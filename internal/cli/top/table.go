@@ -21,7 +21,7 @@ func (w *Window) Table(rows int) string {
 	if requests > denied {
 		fraction = float64(errors) / float64(requests-denied)
 	}
-	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node), w.At.Format(time.TimeOnly),
+	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node), w.EndTime.Format(time.TimeOnly),
 		formatRate(w.perSecond(requests)), formatPercent(fraction), formatRate(w.perSecond(denied)))
 	if w.Replicas != nil {
 		fmt.Fprintf(&b, "  %s", w.Replicas)
@@ -56,7 +56,7 @@ func (w *Window) Table(rows int) string {
 			line("", "", fmt.Sprintf("… and %d more", len(w.Policies)-rows))
 			break
 		}
-		line(formatRate(p.Rate), strconv.FormatUint(p.Decisions, 10), formatPolicy(&p))
+		line(formatRate(p.DecisionsPerSecond), strconv.FormatUint(p.Decisions, 10), formatPolicy(&p))
 	}
 	if len(w.Policies) == 0 {
 		line("-", "-", "no policies")
@@ -75,7 +75,7 @@ func (w *Window) Table(rows int) string {
 			break
 		}
 		f := &w.Failures[i]
-		line(formatRate(f.Rate), strconv.FormatUint(f.FailureCount.Count, 10), f.Cause.String()+": "+f.Reason)
+		line(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.FailureCount.Count, 10), f.Cause.String()+": "+f.Reason)
 	}
 	_ = t.Flush() // writing to a buffer cannot fail
 	return b.String()

@@ -16,13 +16,13 @@ import (
 // A Window holds the traffic statistics for the interval between two samples.
 // Scripts rely on its JSON form.
 type Window struct {
-	Node string    `json:"node"`
-	At   time.Time `json:"at"`
+	Node    string    `json:"node"`
+	EndTime time.Time `json:"at"`
 	// Seconds is the length of the interval.
-	Seconds  float64        `json:"seconds"`
-	Routes   []RouteStats   `json:"routes"`
-	Policies []PolicyStats  `json:"policies"`
-	Failures []FailureStats `json:"failures"`
+	DurationSeconds float64        `json:"seconds"`
+	Routes          []RouteStats   `json:"routes"`
+	Policies        []PolicyStats  `json:"policies"`
+	Failures        []FailureStats `json:"failures"`
 	// Replicas is set if the window merges the replicas of a waypoint.
 	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
 }
@@ -49,28 +49,28 @@ type RouteStats struct {
 // denials first, starting with the most frequent.
 type PolicyStats struct {
 	admin.PolicyDecisionCount         // Decisions is the total since startup
-	InWindow                  uint64  `json:"in_window"`
-	Rate                      float64 `json:"per_second"`
+	DecisionsInWindow         uint64  `json:"in_window"`
+	DecisionsPerSecond        float64 `json:"per_second"`
 }
 
 // FailureStats counts one kind of request failure in a Window. A Window lists
 // the most frequent failures first, and orders ties by recency.
 type FailureStats struct {
 	diagnosis.FailureCount         // the total since startup
-	InWindow               uint64  `json:"in_window"`
-	Rate                   float64 `json:"per_second"`
+	FailuresInWindow       uint64  `json:"in_window"`
+	FailuresPerSecond      float64 `json:"per_second"`
 }
 
 // NewWindow returns the statistics for the interval between the samples from
 // and to. A counter that was reset in between is counted from zero.
 func NewWindow(from, to *admin.TopSnapshot) Window {
 	w := Window{
-		Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []RouteStats{},
+		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(), Routes: []RouteStats{},
 		Policies: []PolicyStats{},
 	}
 	w.Replicas = to.Replicas
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
-	if from.Since.Equal(to.Since) {
+	if from.CountingSince.Equal(to.CountingSince) {
 		for i := range from.Routes {
 			before[from.Routes[i].RouteKey] = &from.Routes[i]
 		}
@@ -91,8 +91,8 @@ func NewWindow(from, to *admin.TopSnapshot) Window {
 		if passed := r.Requests - r.Denied; passed > 0 {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
 		}
-		durations := subtractCounts(now.Durations, earlier.Durations)
-		r.P50, r.P99 = quantile(durations, 0.5), quantile(durations, 0.99)
+		durations := subtractHistograms(now.Durations, earlier.Durations)
+		r.P50, r.P99 = latencyQuantileMillis(durations, 0.5), latencyQuantileMillis(durations, 0.99)
 		w.Routes = append(w.Routes, r)
 	}
 	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
@@ -104,7 +104,7 @@ func NewWindow(from, to *admin.TopSnapshot) Window {
 func (w *Window) setFailures(from, to *admin.TopSnapshot) {
 	type kind struct{ cause, cluster, service, route, id string }
 	of := func(f *diagnosis.FailureCount) kind {
-		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.ID}
+		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.GroupID}
 	}
 	before := map[kind]uint64{}
 	for i := range from.Failures {
@@ -112,14 +112,14 @@ func (w *Window) setFailures(from, to *admin.TopSnapshot) {
 	}
 	w.Failures = []FailureStats{}
 	for i := range to.Failures {
-		f := FailureStats{FailureCount: to.Failures[i], InWindow: to.Failures[i].Count}
-		if earlier := before[of(&f.FailureCount)]; earlier <= f.InWindow {
-			f.InWindow -= earlier
+		f := FailureStats{FailureCount: to.Failures[i], FailuresInWindow: to.Failures[i].Count}
+		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
+			f.FailuresInWindow -= earlier
 		}
-		f.Rate = w.perSecond(f.InWindow)
+		f.FailuresPerSecond = w.perSecond(f.FailuresInWindow)
 		w.Failures = append(w.Failures, f)
 	}
-	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int { return cmp.Compare(b.InWindow, a.InWindow) })
+	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int { return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow) })
 }
 
 func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
@@ -132,11 +132,11 @@ func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
 	for _, p := range to.Policies {
 		k := p
 		k.Decisions = 0
-		x := PolicyStats{PolicyDecisionCount: p, InWindow: p.Decisions}
+		x := PolicyStats{PolicyDecisionCount: p, DecisionsInWindow: p.Decisions}
 		if earlier := before[k]; earlier <= p.Decisions {
-			x.InWindow -= earlier
+			x.DecisionsInWindow -= earlier
 		}
-		x.Rate = w.perSecond(x.InWindow)
+		x.DecisionsPerSecond = w.perSecond(x.DecisionsInWindow)
 		w.Policies = append(w.Policies, x)
 	}
 	denied := func(p *PolicyStats) int {
@@ -146,16 +146,16 @@ func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
 		return 1
 	}
 	slices.SortStableFunc(w.Policies, func(a, b PolicyStats) int {
-		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.InWindow, a.InWindow),
+		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.DecisionsInWindow, a.DecisionsInWindow),
 			cmp.Compare(b.Decisions, a.Decisions))
 	})
 }
 
-func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.Seconds, 0.001) }
+func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.DurationSeconds, 0.001) }
 
 // subtractCounts returns the histogram now minus the histogram earlier. Both
 // must be sorted by bucket bound.
-func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCount {
+func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.DurationCount {
 	out := slices.Clone(now)
 	for _, t := range earlier {
 		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int {
@@ -170,7 +170,7 @@ func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCoun
 // quantile returns the upper bound, in milliseconds, of the bucket at which
 // counts reaches the given fraction of its total. It returns -1 if counts is
 // empty.
-func quantile(counts []metrics.DurationCount, fraction float64) float64 {
+func latencyQuantileMillis(counts []metrics.DurationCount, fraction float64) float64 {
 	var all, cumulative uint64
 	for _, c := range counts {
 		all += c.Count

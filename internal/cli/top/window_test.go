@@ -18,7 +18,7 @@ func TestWindowTable(t *testing.T) {
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
-	from := &admin.TopSnapshot{At: since, Since: since, Routes: []metrics.RouteCounts{
+	from := &admin.TopSnapshot{TakenAt: since, CountingSince: since, Routes: []metrics.RouteCounts{
 		{
 			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
@@ -32,7 +32,7 @@ func TestWindowTable(t *testing.T) {
 		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 3},
 	}}
 	to := &admin.TopSnapshot{Node: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
-		At: since.Add(10 * time.Second), Since: since, Routes: []metrics.RouteCounts{
+		TakenAt: since.Add(10 * time.Second), CountingSince: since, Routes: []metrics.RouteCounts{
 			{
 				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
 				Durations: []metrics.DurationCount{{Micros: 1000, Count: 545}, {Micros: 2_500_000, Count: 5}},
@@ -88,13 +88,13 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 		}
 	}
 	from := &admin.TopSnapshot{
-		At: at, Failures: []diagnosis.FailureCount{
+		TakenAt: at, Failures: []diagnosis.FailureCount{
 			of(failures.NoRoute, "", "no rule is for the request's path", 7),
 			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
 		},
 	}
 	to := &admin.TopSnapshot{
-		At: at.Add(10 * time.Second), Failures: []diagnosis.FailureCount{
+		TakenAt: at.Add(10 * time.Second), Failures: []diagnosis.FailureCount{
 			from.Failures[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},
 	}

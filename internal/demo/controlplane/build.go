@@ -22,10 +22,10 @@ import (
 type Options struct {
 	// AccessLog is the file for the access log, which has one line of JSON per
 	// request. If empty, there is no access log, which is Istio's default.
-	AccessLog string
+	AccessLogPath string
 	// Collector is the host:port of an OTLP/gRPC collector that receives the
 	// spans of all requests. If empty, no tracing provider is configured.
-	Collector string
+	TraceCollectorAddr string
 	// JWKS is the JSON Web Key Set that is used for every JWT issuer.
 	JWKS string
 	// IstioVersion is the Istio release whose policy filters are generated. The
@@ -48,7 +48,7 @@ func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Ke
 
 // A builder generates the xDS resources for a mesh. It records the first error
 // in err, so that its methods need not return errors.
-type builder struct {
+type xdsBuilder struct {
 	mesh *manifests.Mesh
 	opts Options
 	err  error
@@ -57,7 +57,7 @@ type builder struct {
 // Build returns the xDS resources for mesh. An error names the manifest object
 // that caused it.
 func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
-	b := &builder{mesh: mesh, opts: o}
+	b := &xdsBuilder{mesh: mesh, opts: o}
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
 		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
@@ -66,7 +66,7 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
 	clusters := b.fixedClusters()
-	if o.Collector != "" {
+	if o.TraceCollectorAddr != "" {
 		clusters = append(clusters, b.collectorCluster())
 	}
 	add := func(s *manifests.Service, p *manifests.Port, kind, subset string, pods []*manifests.Pod) {
@@ -131,7 +131,7 @@ func chainName(s *manifests.Service, port uint16, kind string) string {
 
 // policyTarget returns the policy target for traffic to s. If s is nil, it
 // returns the target for traffic addressed directly to workloads.
-func (b *builder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
+func (b *xdsBuilder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 	t := istio.Target{
 		Gateway: istio.Object{Namespace: b.mesh.Waypoint.Namespace, Name: b.mesh.Waypoint.Name}, TCP: tcp,
 		Version: b.opts.IstioVersion,
@@ -144,7 +144,7 @@ func (b *builder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 
 // jwtFilters returns the JWT authentication filter for s. It returns nil if no
 // RequestAuthentication applies.
-func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
+func (b *xdsBuilder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	var objects []istio.RequestAuthentication
 	for _, a := range b.mesh.Authentications {
 		a.Spec = proto.CloneOf(a.Spec)
@@ -155,7 +155,7 @@ func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	}
 	a, err := istio.Authenticate(objects, b.policyTarget(s, false))
 	if err != nil {
-		b.fail(err)
+		b.recordError(err)
 		return nil
 	}
 	if f := a.HTTPFilter(); f != nil {
@@ -166,16 +166,16 @@ func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 
 // compilePolicies compiles the AuthorizationPolicies that apply to HTTP or TCP
 // traffic to s.
-func (b *builder) compilePolicies(s *manifests.Service, tcp bool) *istio.Rules {
+func (b *xdsBuilder) compilePolicies(s *manifests.Service, tcp bool) *istio.Rules {
 	rules, err := istio.Compile(b.mesh.Policies, b.policyTarget(s, tcp))
 	if err != nil {
-		b.fail(err)
+		b.recordError(err)
 		return &istio.Rules{}
 	}
 	return rules
 }
 
-func (b *builder) fail(err error) {
+func (b *xdsBuilder) recordError(err error) {
 	if b.err == nil {
 		b.err = err
 	}
@@ -183,10 +183,10 @@ func (b *builder) fail(err error) {
 
 // marshalAny packs m into an Any. It marshals deterministically, so that equal
 // configuration yields equal bytes.
-func (b *builder) marshalAny(m proto.Message) *anypb.Any {
+func (b *xdsBuilder) marshalAny(m proto.Message) *anypb.Any {
 	a := &anypb.Any{}
 	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {
-		b.fail(err)
+		b.recordError(err)
 	}
 	return a
 }

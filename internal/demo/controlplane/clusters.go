@@ -37,7 +37,7 @@ const (
 
 // fixedClusters returns the clusters that every waypoint has, regardless of its
 // Services.
-func (b *builder) fixedClusters() []*clusterv3.Cluster {
+func (b *xdsBuilder) fixedClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
 		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{AllowConnect: true}),
@@ -80,7 +80,7 @@ func (b *builder) fixedClusters() []*clusterv3.Cluster {
 
 // baseCluster returns a cluster with the settings that all clusters share:
 // unlimited circuit breakers and an alternative stat name.
-func (b *builder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
+func (b *xdsBuilder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
 	unlimited := wrapperspb.UInt32(1<<32 - 1)
 	c := &clusterv3.Cluster{
 		Name: name, AltStatName: name + ";",
@@ -94,7 +94,7 @@ func (b *builder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions)
 	return c
 }
 
-func (b *builder) originalDstCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
+func (b *xdsBuilder) originalDstCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
 	c := b.baseCluster(name, http)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_ORIGINAL_DST}
 	c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
@@ -130,12 +130,12 @@ func internalAddress(listener, endpoint string) *corev3.Address {
 }
 
 // inboundVIPCluster returns the EDS cluster for port p of s.
-func (b *builder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
+func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
 	var http *upstreamv3.HttpProtocolOptions
 	switch p.Protocol {
 	case manifests.HTTP2:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})}
-	case manifests.Auto:
+	case manifests.AutoDetect:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: useDownstreamProtocol()}
 	}
 	c := b.baseCluster(chainName(s, p.Number, kind), http)
@@ -154,16 +154,16 @@ func (b *builder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kin
 	return c
 }
 
-func (b *builder) istioMetadata(fields map[string]any) *corev3.Metadata {
+func (b *xdsBuilder) istioMetadata(fields map[string]any) *corev3.Metadata {
 	return b.filterMetadata(map[string]map[string]any{"istio": fields})
 }
 
-func (b *builder) filterMetadata(by map[string]map[string]any) *corev3.Metadata {
+func (b *xdsBuilder) filterMetadata(by map[string]map[string]any) *corev3.Metadata {
 	m := &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{}}
 	for name, fields := range by {
 		s, err := structpb.NewStruct(fields)
 		if err != nil {
-			b.fail(err)
+			b.recordError(err)
 		}
 		m.FilterMetadata[name] = s
 	}
@@ -173,7 +173,7 @@ func (b *builder) filterMetadata(by map[string]map[string]any) *corev3.Metadata 
 // internalUpstreamSocket returns a transport socket that connects to an
 // internal listener and forwards the endpoint metadata namespaces named in
 // passthrough.
-func (b *builder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
+func (b *xdsBuilder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
 	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
 		Name:       "raw_buffer",
 		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},

@@ -22,7 +22,7 @@ const clusterID = "Kubernetes"
 // loadAssignment returns the endpoints of the named cluster, which serves port
 // p on pods. Pods in the mesh are reached through the connect_originate
 // listener, and other pods by their socket address.
-func (b *builder) loadAssignment(
+func (b *xdsBuilder) loadAssignment(
 	name string, pods []*manifests.Pod, p *manifests.Port,
 ) *endpointv3.ClusterLoadAssignment {
 	out := &endpointv3.ClusterLoadAssignment{ClusterName: name}
@@ -32,7 +32,7 @@ func (b *builder) loadAssignment(
 		if port == 0 {
 			continue // the pod has no port of that name
 		}
-		canonical, revision := pod.Canonical()
+		canonical, revision := pod.CanonicalService()
 		metadata := map[string]map[string]any{
 			"istio": {
 				"workload": strings.Join([]string{pod.Workload, pod.Namespace, canonical, revision, clusterID}, ";"),
@@ -40,7 +40,7 @@ func (b *builder) loadAssignment(
 		}
 		at := netip.AddrPortFrom(pod.IP, port).String()
 		address := socketAddress(pod.IP.String(), port)
-		if pod.HBONE {
+		if pod.UsesHBONE {
 			address = internalAddress("connect_originate", at)
 			metadata[originalDstFilterName] = map[string]any{"local": at}
 		}
@@ -81,11 +81,11 @@ func workloadResource(p *manifests.Pod) proto.Message {
 	number := func(field protowire.Number, v uint64) {
 		raw = protowire.AppendVarint(protowire.AppendTag(raw, field, protowire.VarintType), v)
 	}
-	canonical, revision := p.Canonical()
+	canonical, revision := p.CanonicalService()
 	text(1, p.Name)
 	text(2, p.Namespace)
 	text(3, string(p.IP.AsSlice()))
-	if p.HBONE {
+	if p.UsesHBONE {
 		number(5, 1) // tunnel_protocol HBONE
 	}
 	text(7, p.Account.Name)

@@ -102,7 +102,7 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		canonical, revision := p.Canonical()
+		canonical, revision := p.CanonicalService()
 		if w.UID != workloadUID(p) || w.Name != p.Name || w.Namespace != p.Namespace || w.CanonicalName != canonical ||
 			w.CanonicalRevision != revision ||
 			w.ClusterID != clusterID || w.WorkloadName != p.Workload || w.WorkloadType.String() != "pod" ||

@@ -30,7 +30,7 @@ import (
 // connectTerminateListener returns the listener that terminates HBONE. It
 // requires mutual TLS and forwards each CONNECT stream to main_internal, with
 // the authenticated identities in filter state.
-func (b *builder) connectTerminateListener() *listenerv3.Listener {
+func (b *xdsBuilder) connectTerminateListener() *listenerv3.Listener {
 	state := func(key, format string, hashable bool) *filterstatev3.FilterStateValue {
 		v := filterStateValue(key, format)
 		v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE
@@ -77,7 +77,7 @@ func (b *builder) connectTerminateListener() *listenerv3.Listener {
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{
 			// ztunnel opens another connection when it reaches this limit.
 			MaxConcurrentStreams: wrapperspb.UInt32(100), AllowConnect: true,
-			ConnectionKeepalive: &corev3.KeepaliveSettings{Interval: seconds(10), Timeout: seconds(20)},
+			ConnectionKeepalive: &corev3.KeepaliveSettings{Interval: secondsProto(10), Timeout: secondsProto(20)},
 		},
 		ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
 		ForwardClientCertDetails: hcmv3.HttpConnectionManager_APPEND_FORWARD,
@@ -113,7 +113,7 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 // mainInternalListener returns the internal listener that has the filter chains
 // for each port of each Service. It selects a chain by destination address and
 // port, and by the detected protocol if the port declares none.
-func (b *builder) mainInternalListener() *listenerv3.Listener {
+func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "main_internal", TrafficDirection: corev3.TrafficDirection_INBOUND,
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{
@@ -165,7 +165,7 @@ func (b *builder) mainInternalListener() *listenerv3.Listener {
 // portMatch returns the matcher action that selects the filter chain for port p
 // of s. If the port declares no protocol, the result of http_inspector chooses
 // between the HTTP and the TCP chain.
-func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
+func (b *xdsBuilder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
 	list := chainKinds(p)
 	if len(list) == 1 {
 		return b.chainMatch(chainName(s, p.Number, list[0]))
@@ -179,13 +179,13 @@ func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcher
 	}, b.chainMatch(chainName(s, p.Number, "tcp")))
 }
 
-func (b *builder) chainMatch(name string) *xdsmatcherv3.Matcher_OnMatch {
+func (b *xdsBuilder) chainMatch(name string) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{
 		OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))},
 	}
 }
 
-func (b *builder) typedExtension(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
+func (b *xdsBuilder) typedExtension(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
 	return &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: b.marshalAny(m)}
 }
 
@@ -242,7 +242,7 @@ func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPre
 
 // connectOriginateListener returns the internal listener that tunnels traffic
 // to mesh pods over HBONE.
-func (b *builder) connectOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
 	l := b.originateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
@@ -250,7 +250,7 @@ func (b *builder) connectOriginateListener() *listenerv3.Listener {
 
 // innerOriginateListener and outerOriginateListener return the listeners for
 // double HBONE to other networks. Every managed waypoint has them.
-func (b *builder) innerOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) innerOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
 	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
 		&corev3.HeaderValue{Key: "x-forwarded-network"})
@@ -269,14 +269,14 @@ func (b *builder) innerOriginateListener() *listenerv3.Listener {
 	return l
 }
 
-func (b *builder) outerOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) outerOriginateListener() *listenerv3.Listener {
 	l := b.originateListener("outer_connect_originate", "%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
 		&corev3.HeaderValue{Key: "x-istio-source", Value: "waypoint"})
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
-func (b *builder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
+func (b *xdsBuilder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
 	tunnel := &tcpproxyv3.TcpProxy_TunnelingConfig{Hostname: hostname}
 	if header != nil {
 		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{
@@ -297,7 +297,7 @@ func (b *builder) originateListener(name, hostname string, header *corev3.Header
 	}
 }
 
-func (b *builder) originalDstFilter() *listenerv3.ListenerFilter {
+func (b *xdsBuilder) originalDstFilter() *listenerv3.ListenerFilter {
 	return &listenerv3.ListenerFilter{
 		Name:       "envoy.filters.listener.original_dst",
 		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&originaldstv3.OriginalDst{})},

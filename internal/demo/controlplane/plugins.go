@@ -21,7 +21,7 @@ import (
 // given phases, ordered by phase and then by descending priority. istiod sends
 // each plugin's configuration as a separate resource, whereas the demo inlines
 // it.
-func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
+func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
 	var list []manifests.Plugin
 	for _, p := range b.mesh.Plugins {
 		if slices.Contains(phases, p.Phase) && p.AppliesTo(s) {

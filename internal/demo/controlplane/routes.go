@@ -27,14 +27,14 @@ const maxDirectResponseBytes = 1 << 20
 // serviceRoutes returns the route configuration for port p of s. It is built
 // from the routes attached to that port, or has a single default route if there
 // are none.
-func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.Port) *routev3.RouteConfiguration {
+func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifests.Port) *routev3.RouteConfiguration {
 	// As in istiod, the rules of all VirtualServices are concatenated, and the
 	// HTTPRoutes are merged into one list that takes the place of the first.
 	var routes []*routev3.Route
 	var merged []rankedRoute
 	mergedAt, incomplete := -1, false
 	for _, r := range b.mesh.Routes {
-		if !slices.ContainsFunc(r.Parents, func(parent manifests.Parent) bool {
+		if !slices.ContainsFunc(r.Parents, func(parent manifests.RouteParent) bool {
 			return parent.Namespace == s.Namespace && parent.Name == s.Name &&
 				(parent.Port == 0 || parent.Port == p.Number)
 		}) {
@@ -69,7 +69,7 @@ func withoutRanks(ranked []rankedRoute) []*routev3.Route {
 	return routes
 }
 
-func (b *builder) routeConfig(
+func (b *xdsBuilder) routeConfig(
 	name string, port uint16, routes []*routev3.Route, byDefault bool,
 ) *routev3.RouteConfiguration {
 	rc := &routev3.RouteConfiguration{Name: name, ValidateClusters: wrapperspb.Bool(false),
@@ -86,7 +86,7 @@ func operationDecorator(host string, port uint16) *routev3.Decorator {
 	return &routev3.Decorator{Operation: fmt.Sprintf("%s:%d/*", host, port)}
 }
 
-func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route {
+func (b *xdsBuilder) defaultRoute(cluster, host string, port uint16) *routev3.Route {
 	return &routev3.Route{
 		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
 		Decorator: operationDecorator(host, port),
@@ -101,7 +101,7 @@ func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route
 // defaultRetryPolicy returns Istio's default retry policy. It retries up to
 // twice, on another endpoint, when the request is known not to have been
 // processed.
-func (b *builder) defaultRetryPolicy() *routev3.RetryPolicy {
+func (b *xdsBuilder) defaultRetryPolicy() *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
 		RetryOn:    "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes",
 		NumRetries: wrapperspb.UInt32(2),
@@ -125,7 +125,7 @@ type rankedRoute struct {
 	route *routev3.Route
 }
 
-func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *manifests.Port) []rankedRoute {
+func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *manifests.Port) []rankedRoute {
 	var out []rankedRoute
 	for i, rule := range r.Rules {
 		for _, m := range rule.Matches {
@@ -162,7 +162,7 @@ func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *mani
 	return out
 }
 
-func matchRank(m *manifests.Match) []int {
+func matchRank(m *manifests.RouteMatch) []int {
 	kind, length, method := 0, 0, 0
 	if m.Path != nil {
 		kind, length = map[string]int{"Exact": 3, "PathPrefix": 2, "RegularExpression": 1}[m.Path.Type],
@@ -177,7 +177,7 @@ func matchRank(m *manifests.Match) []int {
 	return []int{kind, length, method, len(m.Headers), len(m.Query)}
 }
 
-func routeMatch(m *manifests.Match) *routev3.RouteMatch {
+func routeMatch(m *manifests.RouteMatch) *routev3.RouteMatch {
 	out := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 	if p := m.Path; p != nil {
 		switch {
@@ -241,7 +241,7 @@ func exactMatcher(v string) *matcherv3.StringMatcher {
 
 // setRouteAction sets the action of route from rule: a redirect, a direct
 // response or a set of backends, along with any header changes and rewrites.
-func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *manifests.Match, port uint16) {
+func (b *xdsBuilder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *manifests.RouteMatch, port uint16) {
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
 	for _, f := range rule.Filters {
@@ -305,7 +305,7 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 
 // backendCluster returns the cluster name for backend. A backend that does not
 // exist gets the placeholder name that istiod uses, so requests to it fail.
-func (b *builder) backendCluster(backend manifests.Backend) string {
+func (b *xdsBuilder) backendCluster(backend manifests.Backend) string {
 	s := b.mesh.RouteBackend(backend)
 	if s == nil || s.Port(backend.Port) == nil {
 		return "UnknownService"
@@ -333,7 +333,7 @@ func headerOptions(h *manifests.HeaderModifier) []*corev3.HeaderValueOption {
 	return out
 }
 
-func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Match) {
+func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.RouteMatch) {
 	if r.Hostname != "" {
 		a.HostRewriteSpecifier = &routev3.RouteAction_HostRewriteLiteral{HostRewriteLiteral: r.Hostname}
 	}
@@ -354,7 +354,7 @@ func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Mat
 	}
 }
 
-func matchedPrefix(m *manifests.Match) string {
+func matchedPrefix(m *manifests.RouteMatch) string {
 	if m.Path == nil {
 		return ""
 	}

@@ -57,13 +57,13 @@ func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 	}}
 }
 
-func (b *builder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
+func (b *xdsBuilder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
 		TypedConfig: b.marshalAny(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)}),
 	}}
 }
 
-func (b *builder) downstreamTLS() *corev3.TransportSocket {
+func (b *xdsBuilder) downstreamTLS() *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
 		TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{
 			CommonTlsContext: commonTLSContext(), RequireClientCertificate: wrapperspb.Bool(true),

@@ -20,9 +20,9 @@ import (
 // tracingConfig returns Istio's default tracing configuration, which samples 1%
 // of requests and tags spans with the source and destination workloads. If a
 // collector is configured, it samples all requests.
-func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
+func (b *xdsBuilder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 	sampling := 1.0
-	if b.opts.Collector != "" {
+	if b.opts.TraceCollectorAddr != "" {
 		sampling = 100
 	}
 	t := &hcmv3.HttpConnectionManager_Tracing{
@@ -66,7 +66,7 @@ func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 			}
 		}
 	}
-	if b.opts.Collector != "" {
+	if b.opts.TraceCollectorAddr != "" {
 		t.Provider = b.tracingProvider()
 	}
 	literal("istio.canonical_revision", "latest")
@@ -85,7 +85,7 @@ const collectorClusterName = "outbound|4317||collector.demo.svc.cluster.local"
 
 // tracingProvider returns the tracer configuration that istiod sends for an
 // opentelemetry entry in meshConfig.extensionProviders.
-func (b *builder) tracingProvider() *tracev3.Tracing_Http {
+func (b *xdsBuilder) tracingProvider() *tracev3.Tracing_Http {
 	return &tracev3.Tracing_Http{Name: "envoy.tracers.opentelemetry", ConfigType: &tracev3.Tracing_Http_TypedConfig{
 		TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
 			ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
@@ -98,10 +98,10 @@ func (b *builder) tracingProvider() *tracev3.Tracing_Http {
 	}}
 }
 
-func (b *builder) collectorCluster() *clusterv3.Cluster {
-	a, err := netip.ParseAddrPort(b.opts.Collector)
+func (b *xdsBuilder) collectorCluster() *clusterv3.Cluster {
+	a, err := netip.ParseAddrPort(b.opts.TraceCollectorAddr)
 	if err != nil {
-		b.fail(fmt.Errorf("collector: %w", err))
+		b.recordError(fmt.Errorf("collector: %w", err))
 		return nil
 	}
 	c := b.baseCluster(collectorClusterName, &upstreamv3.HttpProtocolOptions{

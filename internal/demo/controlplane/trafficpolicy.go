@@ -19,7 +19,7 @@ import (
 )
 
 // applyTrafficPolicy configures c from a DestinationRule, as istiod does.
-func (b *builder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.TrafficPolicy) {
+func (b *xdsBuilder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.TrafficPolicy) {
 	switch balancer := policy.LoadBalancer; {
 	case balancer.GetConsistentHash() != nil:
 		c.LbPolicy = clusterv3.Cluster_RING_HASH
@@ -32,7 +32,7 @@ func (b *builder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.Traf
 	if o := policy.OutlierDetection; o != nil {
 		c.OutlierDetection = &clusterv3.OutlierDetection{
 			Interval: o.GetInterval(), BaseEjectionTime: o.GetBaseEjectionTime(),
-			MaxEjectionPercent: positive(o.GetMaxEjectionPercent()), EnforcingSuccessRate: wrapperspb.UInt32(0),
+			MaxEjectionPercent: uint32IfPositive(o.GetMaxEjectionPercent()), EnforcingSuccessRate: wrapperspb.UInt32(0),
 		}
 		out := c.OutlierDetection
 		out.Consecutive_5Xx, out.EnforcingConsecutive_5Xx = errorThreshold(o.GetConsecutive_5XxErrors())
@@ -42,13 +42,13 @@ func (b *builder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.Traf
 	}
 }
 
-func (b *builder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.ConnectionPoolSettings) {
+func (b *xdsBuilder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.ConnectionPoolSettings) {
 	tcp, http, limits := pool.GetTcp(), pool.GetHttp(), c.CircuitBreakers.Thresholds[0]
 	c.ConnectTimeout = cmp.Or(tcp.GetConnectTimeout(), c.ConnectTimeout)
-	limits.MaxConnections = cmp.Or(positive(tcp.GetMaxConnections()), limits.MaxConnections)
-	limits.MaxPendingRequests = cmp.Or(positive(http.GetHttp1MaxPendingRequests()), limits.MaxPendingRequests)
-	limits.MaxRequests = cmp.Or(positive(http.GetHttp2MaxRequests()), limits.MaxRequests)
-	limits.MaxRetries = cmp.Or(positive(http.GetMaxRetries()), limits.MaxRetries)
+	limits.MaxConnections = cmp.Or(uint32IfPositive(tcp.GetMaxConnections()), limits.MaxConnections)
+	limits.MaxPendingRequests = cmp.Or(uint32IfPositive(http.GetHttp1MaxPendingRequests()), limits.MaxPendingRequests)
+	limits.MaxRequests = cmp.Or(uint32IfPositive(http.GetHttp2MaxRequests()), limits.MaxRequests)
+	limits.MaxRetries = cmp.Or(uint32IfPositive(http.GetMaxRetries()), limits.MaxRetries)
 	if http.GetIdleTimeout() == nil && http.GetMaxRequestsPerConnection() <= 0 {
 		return
 	}
@@ -62,16 +62,16 @@ func (b *builder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.C
 		},
 	}
 	if existing := c.TypedExtensionProtocolOptions[httpOptionsName]; existing != nil {
-		b.fail(existing.UnmarshalTo(options))
+		b.recordError(existing.UnmarshalTo(options))
 	}
 	options.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
-		IdleTimeout: http.GetIdleTimeout(), MaxRequestsPerConnection: positive(http.GetMaxRequestsPerConnection()),
+		IdleTimeout: http.GetIdleTimeout(), MaxRequestsPerConnection: uint32IfPositive(http.GetMaxRequestsPerConnection()),
 	}
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(options)}
 }
 
 // positive returns n, or nil if n is not positive. Istio uses 0 for "not set".
-func positive(n int32) *wrapperspb.UInt32Value {
+func uint32IfPositive(n int32) *wrapperspb.UInt32Value {
 	if n <= 0 {
 		return nil
 	}
@@ -117,7 +117,7 @@ func hashPolicy(policy manifests.TrafficPolicy) []*routev3.RouteAction_HashPolic
 
 // retryPolicy returns the retry policy for a route's retries, which may be nil
 // for Istio's default. It returns nil if retries are disabled.
-func (b *builder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolicy {
+func (b *xdsBuilder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolicy {
 	out := b.defaultRetryPolicy()
 	if in == nil {
 		return out
@@ -125,7 +125,7 @@ func (b *builder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolicy {
 	if in.GetAttempts() <= 0 {
 		return nil
 	}
-	out.NumRetries, out.PerTryTimeout = positive(in.GetAttempts()), in.GetPerTryTimeout()
+	out.NumRetries, out.PerTryTimeout = uint32IfPositive(in.GetAttempts()), in.GetPerTryTimeout()
 	if in.GetBackoff() != nil {
 		out.RetryBackOff = &routev3.RetryPolicy_RetryBackOff{BaseInterval: in.GetBackoff()}
 	}

@@ -10,7 +10,7 @@ import (
 
 // attachRoutes determines the Services that each VirtualService applies to, and
 // sorts the routes in the order in which istiod concatenates their rules.
-func (r *reader) attachRoutes() {
+func (r *meshReader) attachRoutes() {
 	for _, route := range r.mesh.Routes {
 		if route.VirtualService {
 			r.attachVirtualService(route)
@@ -25,7 +25,7 @@ func (r *reader) attachRoutes() {
 
 // attachVirtualService adds the Services that match a wildcard host to the
 // parents of route, and removes the parents for which istiod ignores it.
-func (r *reader) attachVirtualService(route *Route) {
+func (r *meshReader) attachVirtualService(route *Route) {
 	waypoint := r.mesh.Waypoint.Namespace
 	// A waypoint that the manifests do not define may really be in the
 	// Service's namespace.
@@ -33,7 +33,7 @@ func (r *reader) attachVirtualService(route *Route) {
 		return route.isExportedTo(waypoint) || r.assumedWaypoint && route.isExportedTo(namespace)
 	}
 	isInScope := func(namespace string) bool { return route.Namespace == namespace || route.Namespace == waypoint }
-	route.Parents = slices.DeleteFunc(route.Parents, func(p Parent) bool {
+	route.Parents = slices.DeleteFunc(route.Parents, func(p RouteParent) bool {
 		switch {
 		case !isInScope(p.Namespace):
 			r.warnf(route.doc, "skipped for Service %s/%s because it is not in the namespace of the Service or "+
@@ -49,7 +49,7 @@ func (r *reader) attachVirtualService(route *Route) {
 		before := len(route.Parents)
 		for _, s := range r.mesh.Services {
 			if strings.HasSuffix(s.Host(), suffix) && isInScope(s.Namespace) && isExported(s.Namespace) {
-				route.Parents = append(route.Parents, Parent{Namespace: s.Namespace, Name: s.Name})
+				route.Parents = append(route.Parents, RouteParent{Namespace: s.Namespace, Name: s.Name})
 			}
 		}
 		if len(route.Parents) == before {
@@ -66,13 +66,13 @@ func (r *Route) isExportedTo(namespace string) bool {
 }
 
 // precedence returns the group of route in istiod's order, lowest first.
-func (r *reader) precedence(route *Route) int {
+func (r *meshReader) precedence(route *Route) int {
 	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
 	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
 	switch {
 	case r.assumedWaypoint &&
-		slices.ContainsFunc(route.Parents, func(p Parent) bool { return p.Namespace != route.Namespace }) &&
-		!slices.ContainsFunc(route.Parents, func(p Parent) bool { return p.Namespace == route.Namespace }):
+		slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace != route.Namespace }) &&
+		!slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace == route.Namespace }):
 		// The route applies only because of where the demo put the waypoint, so
 		// it must not hide the Service's own routes.
 		return 4
@@ -97,7 +97,7 @@ func (r *Route) sortName() string {
 
 // creationTime returns the creation time of d. An object that has none has not
 // been applied yet, so it is newer than all others.
-func creationTime(d *document) time.Time {
+func creationTime(d *manifestDocument) time.Time {
 	var object struct {
 		Metadata struct{ CreationTimestamp time.Time }
 	}

@@ -73,9 +73,9 @@ func settingsForPort(policy *networkingv1.TrafficPolicy, port uint16) policySett
 	return policy
 }
 
-func (r *reader) readDestinationRule(d *document) error {
+func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 	spec := &networkingv1.DestinationRule{}
-	if err := d.DecodeMessage(spec); err != nil {
+	if err := d.DecodeProtoSpec(spec); err != nil {
 		return err
 	}
 	namespace, name, ok := r.parseHost(d, spec.GetHost())
@@ -87,7 +87,7 @@ func (r *reader) readDestinationRule(d *document) error {
 		r.warnf(d, "skipped because the demo does not simulate workloadSelector")
 		return nil
 	}
-	r.skipOtherFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
+	r.skipUnsupportedFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
 	r.checkTrafficPolicy(d, "spec.trafficPolicy", spec.GetTrafficPolicy())
 	for i, subset := range spec.GetSubsets() {
 		r.checkTrafficPolicy(d, fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy())
@@ -97,26 +97,26 @@ func (r *reader) readDestinationRule(d *document) error {
 }
 
 // checkTrafficPolicy warns about the settings that the demo does not simulate.
-func (r *reader) checkTrafficPolicy(d *document, path string, policy *networkingv1.TrafficPolicy) {
-	r.skipOtherFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls", "portLevelSettings")
+func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy *networkingv1.TrafficPolicy) {
+	r.skipUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls", "portLevelSettings")
 	r.checkPolicySettings(d, path, policy)
 	for i, settings := range policy.GetPortLevelSettings() {
 		r.checkPolicySettings(d, fmt.Sprintf("%s.portLevelSettings[%d]", path, i), settings)
 	}
 }
 
-func (r *reader) checkPolicySettings(d *document, path string, s policySettings) {
+func (r *meshReader) checkPolicySettings(d *manifestDocument, path string, s policySettings) {
 	balancer, pool := s.GetLoadBalancer(), s.GetConnectionPool()
-	r.skipOtherFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
+	r.skipUnsupportedFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
 	if balancer.GetSimple() == networkingv1.LoadBalancerSettings_PASSTHROUGH {
 		r.skipField(d, path+".loadBalancer.simple")
 	}
-	r.skipOtherFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
+	r.skipUnsupportedFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
 		"httpHeaderName", "httpCookie", "useSourceIp", "httpQueryParameterName")
-	r.skipOtherFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
-	r.skipOtherFields(d, path+".connectionPool.http", pool.GetHttp(),
+	r.skipUnsupportedFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
+	r.skipUnsupportedFields(d, path+".connectionPool.http", pool.GetHttp(),
 		"http1MaxPendingRequests", "http2MaxRequests", "maxRequestsPerConnection", "maxRetries", "idleTimeout")
-	r.skipOtherFields(d, path+".outlierDetection", s.GetOutlierDetection(),
+	r.skipUnsupportedFields(d, path+".outlierDetection", s.GetOutlierDetection(),
 		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent",
 		"minHealthPercent")
 	// HBONE already uses Istio's mutual TLS, so only TLS origination is

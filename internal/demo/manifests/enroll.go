@@ -12,7 +12,7 @@ const useWaypointLabel = "istio.io/use-waypoint"
 
 // recordTargets records the Gateways and Services that d targets, if d is a
 // policy or an extension.
-func (r *reader) recordTargets(d *document) {
+func (r *meshReader) recordTargets(d *manifestDocument) {
 	if !isPolicyOrExtension(d.Resource) {
 		return
 	}
@@ -30,7 +30,7 @@ func (r *reader) recordTargets(d *document) {
 // labeledWaypoint returns the waypoint that the labels of s or of its Namespace
 // name. The name is empty if there is no such label. The built-in manifests'
 // label is ignored when they complete a user's manifests.
-func (r *reader) labeledWaypoint(s loadedService) Waypoint {
+func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 	labels := s.doc.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
 		labels = r.namespaces[s.Namespace]
@@ -40,7 +40,7 @@ func (r *reader) labeledWaypoint(s loadedService) Waypoint {
 
 // possibleWaypoint returns a waypoint that the demo does not run, that has
 // policies or extensions, and that the unlabeled Service s could be meant for.
-func (r *reader) possibleWaypoint(s loadedService) (Waypoint, bool) {
+func (r *meshReader) possibleWaypoint(s loadedService) (Waypoint, bool) {
 	var elsewhere Waypoint
 	for _, w := range r.targetedGateways {
 		if forServices, defined := r.gateways[w]; w == r.mesh.Waypoint || defined && !forServices {
@@ -52,14 +52,14 @@ func (r *reader) possibleWaypoint(s loadedService) (Waypoint, bool) {
 		elsewhere = cmp.Or(elsewhere, w)
 	}
 	// A user's Service without a waypoint in its namespace could use any.
-	hasOwn := s.Demo || s.Namespace == r.mesh.Waypoint.Namespace || r.waypointNamespaces[s.Namespace]
+	hasOwn := s.BuiltIn || s.Namespace == r.mesh.Waypoint.Namespace || r.waypointNamespaces[s.Namespace]
 	return elsewhere, elsewhere.Name != "" && !hasOwn
 }
 
 // enrollServices determines which Services use the waypoint. A Service is left
 // out if calling it through the demo's waypoint could bypass the policies of
 // another waypoint.
-func (r *reader) enrollServices() error {
+func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".
 	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
@@ -82,7 +82,7 @@ func (r *reader) enrollServices() error {
 		}
 	}
 	for _, s := range r.services {
-		list := &r.mesh.DirectServices
+		list := &r.mesh.ServicesWithoutWaypoint
 		switch w := r.labeledWaypoint(s); {
 		case w == r.mesh.Waypoint:
 			list = &r.mesh.Services

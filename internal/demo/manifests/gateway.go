@@ -34,7 +34,7 @@ func handlesServices(class string, labels map[string]string) bool {
 
 // readGateway reads a Gateway. Unless a waypoint has been chosen, the first
 // waypoint for Services becomes the demo's. All other Gateways are skipped.
-func (r *reader) readGateway(d *document) error {
+func (r *meshReader) readGateway(d *manifestDocument) error {
 	var spec gatewaySpec
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (r *reader) readGateway(d *document) error {
 	self, forServices := Waypoint{d.Namespace, d.Name}, handlesServices(spec.GatewayClassName, d.Labels)
 	r.gateways[self] = forServices
 	if forServices {
-		r.waypointNamespaces[d.Namespace], r.assumedWaypoint = true, d.file.Demo
+		r.waypointNamespaces[d.Namespace], r.assumedWaypoint = true, d.file.BuiltIn
 	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:

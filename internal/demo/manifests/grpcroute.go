@@ -15,7 +15,7 @@ type grpcRouteSpec struct {
 			Method  grpcMethod   `json:"method"`
 			Headers []ValueMatch `json:"headers"`
 		} `json:"matches"`
-		Filters            []Filter         `json:"filters"`
+		Filters            []RouteFilter    `json:"filters"`
 		BackendRefs        []backendRef     `json:"backendRefs"`
 		SessionPersistence manifest.RawJSON `json:"sessionPersistence"`
 	} `json:"rules"`
@@ -31,7 +31,7 @@ type grpcMethod struct {
 
 // readGRPCRoute reads a GRPCRoute as the equivalent HTTPRoute. It cannot be
 // skipped, because calls that match none of its rules do not reach the Service.
-func (r *reader) readGRPCRoute(d *document) error {
+func (r *meshReader) readGRPCRoute(d *manifestDocument) error {
 	var spec grpcRouteSpec
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (r *reader) readGRPCRoute(d *document) error {
 			Name: in.Name, Filters: in.Filters, BackendRefs: in.BackendRefs, SessionPersistence: in.SessionPersistence,
 		}
 		for _, m := range in.Matches {
-			rule.Matches = append(rule.Matches, Match{Path: m.Method.pathMatch(), Headers: m.Headers})
+			rule.Matches = append(rule.Matches, RouteMatch{Path: m.Method.pathMatch(), Headers: m.Headers})
 		}
 		out.Rules = append(out.Rules, rule)
 	}

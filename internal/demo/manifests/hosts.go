@@ -59,7 +59,7 @@ func (p *hostParser) parse(host, defaultNamespace string) (namespace, name strin
 
 // parseHost returns the Service that host names in d. It warns about a partly
 // qualified name, which works in the demo but not in a cluster.
-func (r *reader) parseHost(d *document, host string) (namespace, name string, ok bool) {
+func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, name string, ok bool) {
 	namespace, name, ok = r.hosts.parse(host, d.Namespace)
 	if ok && host != name && !strings.HasSuffix(host, clusterSuffix) {
 		r.warnf(d, "the demo treats the host %q as a Service, but istiod does not expand such names; use %s",

@@ -32,10 +32,10 @@ type parentRef struct {
 }
 
 type routeRule struct {
-	Name        string       `json:"name"`
-	Matches     []Match      `json:"matches"`
-	Filters     []Filter     `json:"filters"`
-	BackendRefs []backendRef `json:"backendRefs"`
+	Name        string        `json:"name"`
+	Matches     []RouteMatch  `json:"matches"`
+	Filters     []RouteFilter `json:"filters"`
+	BackendRefs []backendRef  `json:"backendRefs"`
 	Timeouts    struct {
 		Request        string `json:"request"`
 		BackendRequest string `json:"backendRequest"`
@@ -49,16 +49,16 @@ type routeRule struct {
 }
 
 type backendRef struct {
-	Group     string   `json:"group"`
-	Kind      string   `json:"kind"`
-	Namespace string   `json:"namespace"`
-	Name      string   `json:"name"`
-	Port      uint16   `json:"port"`
-	Weight    *uint32  `json:"weight"`
-	Filters   []Filter `json:"filters"`
+	Group     string        `json:"group"`
+	Kind      string        `json:"kind"`
+	Namespace string        `json:"namespace"`
+	Name      string        `json:"name"`
+	Port      uint16        `json:"port"`
+	Weight    *uint32       `json:"weight"`
+	Filters   []RouteFilter `json:"filters"`
 }
 
-func (r *reader) readHTTPRoute(d *document) error {
+func (r *meshReader) readHTTPRoute(d *manifestDocument) error {
 	var spec httpRouteSpec
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
@@ -67,7 +67,7 @@ func (r *reader) readHTTPRoute(d *document) error {
 }
 
 // addHTTPRoute adds the route that d defines with spec.
-func (r *reader) addHTTPRoute(d *document, spec *httpRouteSpec) error {
+func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) error {
 	if len(spec.ParentRefs) == 0 {
 		r.warnf(d, "skipped because it has no parentRefs")
 	}
@@ -86,7 +86,7 @@ func (r *reader) addHTTPRoute(d *document, spec *httpRouteSpec) error {
 			if p.SectionName != "" {
 				r.skipField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
 			}
-			route.Parents = append(route.Parents, Parent{d.Namespace, p.Name, p.Port})
+			route.Parents = append(route.Parents, RouteParent{d.Namespace, p.Name, p.Port})
 		}
 	}
 	if len(route.Parents) == 0 {
@@ -107,10 +107,10 @@ func (r *reader) addHTTPRoute(d *document, spec *httpRouteSpec) error {
 }
 
 // convertRouteRule converts the HTTPRoute rule at path in d.
-func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule, error) {
+func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *routeRule) (Rule, error) {
 	out := Rule{Name: in.Name, Matches: in.Matches}
 	if len(out.Matches) == 0 {
-		out.Matches = []Match{{}}
+		out.Matches = []RouteMatch{{}}
 	}
 	for i := range out.Matches {
 		if err := out.Matches[i].validate(); err != nil {
@@ -123,7 +123,7 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 		case "RequestMirror", "CORS":
 			r.skipField(d, at+" ("+f.Type+")")
 		case "ExternalAuth", "ExtensionRef":
-			return out, d.Errorf(at, cannotSkip)
+			return out, d.Errorf(at, cannotSkipMessage)
 		default:
 			if err := f.validate(); err != nil {
 				return out, d.Errorf(at, "%v", err)
@@ -140,10 +140,10 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 		case b.Port == 0:
 			return out, d.Errorf(at+".port", "missing")
 		}
-		if slices.ContainsFunc(b.Filters, func(f Filter) bool {
+		if slices.ContainsFunc(b.Filters, func(f RouteFilter) bool {
 			return f.Type == "ExternalAuth" || f.Type == "ExtensionRef"
 		}) {
-			return out, d.Errorf(at+".filters", cannotSkip)
+			return out, d.Errorf(at+".filters", cannotSkipMessage)
 		}
 		if len(b.Filters) > 0 {
 			r.skipField(d, at+".filters")
@@ -161,7 +161,7 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 
 // convertTimeoutsAndRetries sets the timeout and the retry policy of out as
 // istiod does.
-func convertTimeoutsAndRetries(d *document, path string, in *routeRule, out *Rule) error {
+func convertTimeoutsAndRetries(d *manifestDocument, path string, in *routeRule, out *Rule) error {
 	var failure error
 	parse := func(field, text string) time.Duration {
 		duration, err := time.ParseDuration(cmp.Or(text, "0"))
@@ -194,7 +194,7 @@ func convertTimeoutsAndRetries(d *document, path string, in *routeRule, out *Rul
 	return failure
 }
 
-func (m *Match) validate() error {
+func (m *RouteMatch) validate() error {
 	if p := m.Path; p != nil {
 		p.Type = cmp.Or(p.Type, "PathPrefix")
 		if !slices.Contains([]string{"Exact", "PathPrefix", "RegularExpression"}, p.Type) {
@@ -215,7 +215,7 @@ func (m *Match) validate() error {
 	return nil
 }
 
-func (f *Filter) validate() error {
+func (f *RouteFilter) validate() error {
 	set := map[string]bool{"RequestHeaderModifier": f.Request != nil, "ResponseHeaderModifier": f.Response != nil,
 		"RequestRedirect": f.Redirect != nil, "URLRewrite": f.Rewrite != nil}
 	if _, ok := set[f.Type]; !ok {

@@ -26,7 +26,7 @@ type File struct {
 	// opt out or depend on another waypoint's policies. A user who supplies no
 	// Gateway is assumed to have created the waypoint with istioctl, in any
 	// namespace.
-	Demo bool
+	BuiltIn bool
 }
 
 // ReadPath reads the file root, or all manifests in the directory root and its
@@ -80,14 +80,14 @@ func IsManifest(name string) bool {
 }
 
 // A document is an object together with the file that defines it.
-type document struct {
+type manifestDocument struct {
 	*manifest.Resource
 	file *File
 }
 
 // A reader collects the objects from all documents and then assembles them into
 // a Mesh.
-type reader struct {
+type meshReader struct {
 	mesh         Mesh
 	namespaces   map[string]map[string]string // labels by namespace name
 	services     []loadedService
@@ -121,14 +121,14 @@ func Load(files []File) (*Mesh, error) {
 
 // newReader returns a reader for a mesh with the given waypoint. The zero value
 // selects the first waypoint in the manifests.
-func newReader(w Waypoint) *reader {
-	return &reader{
+func newReader(w Waypoint) *meshReader {
+	return &meshReader{
 		mesh: Mesh{Waypoint: w}, namespaces: map[string]map[string]string{}, builtInNamespaces: map[string]bool{},
 		gateways: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{}, targetedServices: map[string]bool{},
 	}
 }
 
-func (r *reader) load(files []File) (*Mesh, error) {
+func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
 		r.hosts.observe(d.Resource)
@@ -148,7 +148,7 @@ func (r *reader) load(files []File) (*Mesh, error) {
 	if err := r.readPolicies(sources); err != nil {
 		return nil, err
 	}
-	if err := r.finish(); err != nil {
+	if err := r.completeMesh(); err != nil {
 		return nil, err
 	}
 	r.mesh.Warnings = r.warnings.lines()
@@ -157,12 +157,12 @@ func (r *reader) load(files []File) (*Mesh, error) {
 
 // parseFiles returns the objects in files, and the files that contain any. As
 // with kubectl apply, a later definition of an object replaces an earlier one.
-func (r *reader) parseFiles(files []File) (documents []*document, sources []manifest.Source, errs []error) {
+func (r *meshReader) parseFiles(files []File) (documents []*manifestDocument, sources []manifest.SourceFile, errs []error) {
 	positions := map[string]int{}
 	for i := range files {
 		f := &files[i]
-		r.usesDefaults = r.usesDefaults || f.Demo
-		source := manifest.Source{Name: f.Name, Data: f.Data}
+		r.usesDefaults = r.usesDefaults || f.BuiltIn
+		source := manifest.SourceFile{Name: f.Name, Data: f.Data}
 		resources, err := manifest.ReadResources(source)
 		if isToolFile(f, resources, err) {
 			r.warnings.add(f.Name, "skipped because it is a Helm or Kustomize file, which the demo does not apply")
@@ -177,11 +177,11 @@ func (r *reader) parseFiles(files []File) (documents []*document, sources []mani
 		}
 		sources = append(sources, source)
 		for _, resource := range resources {
-			d, key := &document{resource, f}, resource.Group()+" "+resource.String()
+			d, key := &manifestDocument{resource, f}, resource.Group()+" "+resource.String()
 			if at, ok := positions[key]; ok && d.Name != "" {
 				if old := documents[at]; !bytes.Equal(old.JSON(), d.JSON()) {
-					r.warnf(d, "the definition at %s replaces the one at %s", d.Place, old.Place)
-					r.mesh.Redefined = cmp.Or(r.mesh.Redefined, d.String())
+					r.warnf(d, "the definition at %s replaces the one at %s", d.SourceLocation, old.SourceLocation)
+					r.mesh.FirstRedefinedObject = cmp.Or(r.mesh.FirstRedefinedObject, d.String())
 				}
 				documents[at] = d
 				continue
@@ -195,14 +195,14 @@ func (r *reader) parseFiles(files []File) (documents []*document, sources []mani
 
 // objectReaders returns the function that reads each kind, by kind and API
 // group.
-func (r *reader) objectReaders() map[string]func(*document) error {
-	readElsewhere := func(*document) error { return nil } // see readPolicies
-	return map[string]func(*document) error{
-		"Namespace.": func(d *document) error {
-			r.namespaces[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.Demo
+func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
+	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
+	return map[string]func(*manifestDocument) error{
+		"Namespace.": func(d *manifestDocument) error {
+			r.namespaces[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.BuiltIn
 			return nil
 		},
-		"ServiceAccount.": func(d *document) error {
+		"ServiceAccount.": func(d *manifestDocument) error {
 			r.mesh.Accounts = append(r.mesh.Accounts, Account{d.Namespace, d.Name})
 			return nil
 		},
@@ -225,7 +225,7 @@ func (r *reader) objectReaders() map[string]func(*document) error {
 	}
 }
 
-func (r *reader) readObject(d *document) error {
+func (r *meshReader) readObject(d *manifestDocument) error {
 	read := r.objectReaders()[d.Kind+"."+d.Group()]
 	switch {
 	case d.Kind == "":
@@ -254,7 +254,7 @@ func (r *reader) readObject(d *document) error {
 
 // finish resolves the references between objects and completes the mesh. It
 // returns all errors that it finds.
-func (r *reader) finish() error {
+func (r *meshReader) completeMesh() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint
 	}

@@ -26,10 +26,10 @@ type Mesh struct {
 	Services []*Service
 	// DirectServices are the Services that do not use the demo's waypoint. They
 	// receive requests only as the backend of a route.
-	DirectServices []*Service
-	Pods           []*Pod
-	Accounts       []Account // all service accounts mentioned, sorted
-	Policies       []istio.Policy
+	ServicesWithoutWaypoint []*Service
+	Pods                    []*Pod
+	Accounts                []Account // all service accounts mentioned, sorted
+	Policies                []istio.Policy
 	// Authentications are the RequestAuthentications. Their keys are not used,
 	// because the demo signs tokens with its own key.
 	Authentications  []istio.RequestAuthentication
@@ -40,7 +40,7 @@ type Mesh struct {
 	// part, or that is unlikely to work as intended.
 	Warnings []string
 	// Redefined is the first object that has two different definitions, if any.
-	Redefined string
+	FirstRedefinedObject string
 }
 
 // A Waypoint identifies the waypoint's Gateway.
@@ -73,7 +73,7 @@ type Service struct {
 	Selector        map[string]string
 	// Demo is true for a built-in Service that was added to the user's
 	// manifests.
-	Demo bool
+	BuiltIn bool
 }
 
 // Host returns the Service's fully qualified host name.
@@ -85,18 +85,18 @@ type Port struct {
 	Number   uint16
 	Protocol Protocol
 
-	targetNumber uint16
-	targetName   string
+	targetPortNumber uint16
+	targetPortName   string
 }
 
 // TargetPort returns the port of pod that the Service port p forwards to. It
 // returns 0 if the target is a named port that pod does not have.
 func (p *Port) TargetPort(pod *Pod) uint16 {
 	switch {
-	case p.targetName != "":
-		return pod.NamedPorts[p.targetName]
-	case p.targetNumber != 0:
-		return p.targetNumber
+	case p.targetPortName != "":
+		return pod.NamedPorts[p.targetPortName]
+	case p.targetPortNumber != 0:
+		return p.targetPortNumber
 	}
 	return p.Number
 }
@@ -107,7 +107,7 @@ type Protocol uint8
 
 // These are the protocols that a port can have.
 const (
-	Auto Protocol = iota // undeclared; detected from the first bytes
+	AutoDetect Protocol = iota // undeclared; detected from the first bytes
 	TCP
 	HTTP
 	HTTP2 // includes gRPC
@@ -126,14 +126,14 @@ type Pod struct {
 	ContainerPorts  []uint16          // empty if none are declared
 	// HBONE is false if the pod is outside the mesh because of the label
 	// istio.io/dataplane-mode: none.
-	HBONE bool
+	UsesHBONE bool
 
 	ztunnelRules authz.Chain
 }
 
 // Canonical returns the pod's canonical service and revision, which are derived
 // from its labels as in Istio.
-func (p *Pod) Canonical() (service, revision string) {
+func (p *Pod) CanonicalService() (service, revision string) {
 	return firstLabel(p.Labels, p.Workload, "service.istio.io/canonical-name", "app.kubernetes.io/name", "app"),
 		firstLabel(p.Labels, "latest", "service.istio.io/canonical-revision", "app.kubernetes.io/version", "version")
 }
@@ -185,7 +185,7 @@ func (m *Mesh) Service(namespace, name string) *Service {
 // RouteBackend returns the Service that a route names as a backend, or nil if
 // it does not exist. A backend does not need to use the waypoint.
 func (m *Mesh) RouteBackend(b Backend) *Service {
-	for _, s := range slices.Concat(m.Services, m.DirectServices) {
+	for _, s := range slices.Concat(m.Services, m.ServicesWithoutWaypoint) {
 		if s.Namespace == b.Namespace && s.Name == b.Name {
 			return s
 		}

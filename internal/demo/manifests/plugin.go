@@ -38,7 +38,7 @@ type targetRef struct {
 
 // Attachment holds the fields that select where an extension runs. It is
 // exported because the decoder sets it as an embedded struct.
-type Attachment struct {
+type PluginAttachment struct {
 	TargetRef  *targetRef       `json:"targetRef"`
 	TargetRefs []targetRef      `json:"targetRefs"`
 	Selector   manifest.RawJSON `json:"selector"`
@@ -60,22 +60,22 @@ type WasmModule struct {
 	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
 }
 
-const cannotSkip = "the demo does not simulate this, and skipping it could change which requests are allowed"
+const cannotSkipMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
 
-func (r *reader) readWasmPlugin(d *document) error {
+func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {
-		Attachment
+		PluginAttachment
 		WasmModule
 	}
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
-	return r.addPlugin(d, &spec.Attachment, &spec.WasmModule, "spec", "")
+	return r.addPlugin(d, &spec.PluginAttachment, &spec.WasmModule, "spec", "")
 }
 
-func (r *reader) readTrafficExtension(d *document) error {
+func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 	var spec struct {
-		Attachment
+		PluginAttachment
 		Wasm *WasmModule `json:"wasm"`
 		Lua  *struct {
 			InlineCode string `json:"inlineCode"`
@@ -88,14 +88,14 @@ func (r *reader) readTrafficExtension(d *document) error {
 	case (spec.Wasm == nil) == (spec.Lua == nil):
 		return d.Errorf("spec", "exactly one of wasm and lua must be set")
 	case spec.Wasm != nil:
-		return r.addPlugin(d, &spec.Attachment, spec.Wasm, "spec.wasm", "")
+		return r.addPlugin(d, &spec.PluginAttachment, spec.Wasm, "spec.wasm", "")
 	}
-	return r.addPlugin(d, &spec.Attachment, nil, "", spec.Lua.InlineCode)
+	return r.addPlugin(d, &spec.PluginAttachment, nil, "", spec.Lua.InlineCode)
 }
 
 // addPlugin adds the Wasm module at wasmPath in d, or a Lua script if wasm is
 // nil.
-func (r *reader) addPlugin(d *document, a *Attachment, wasm *WasmModule, wasmPath, lua string) error {
+func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *WasmModule, wasmPath, lua string) error {
 	if a.Selector != nil {
 		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
 		return nil
@@ -123,16 +123,16 @@ func (r *reader) addPlugin(d *document, a *Attachment, wasm *WasmModule, wasmPat
 	}
 	switch {
 	case a.Match != nil:
-		return d.Errorf("spec.match", cannotSkip)
+		return d.Errorf("spec.match", cannotSkipMessage)
 	case !slices.Contains([]string{"", "UNSPECIFIED", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, a.Phase):
 		return d.Errorf("spec.phase", "invalid value %q; must be AUTHN, AUTHZ or STATS", a.Phase)
 	case wasm == nil:
 	case wasm.URL == "":
 		return d.Errorf(wasmPath+".url", "missing")
 	case wasm.Type == "NETWORK":
-		return d.Errorf(wasmPath+".type", cannotSkip)
+		return d.Errorf(wasmPath+".type", cannotSkipMessage)
 	case wasm.VMConfig != nil:
-		return d.Errorf(wasmPath+".vmConfig", cannotSkip)
+		return d.Errorf(wasmPath+".vmConfig", cannotSkipMessage)
 	default:
 		p.URL, p.Config = wasm.URL, string(wasm.PluginConfig)
 		p.FailOpen = cmp.Or(wasm.FailStrategy, "FAIL_CLOSE") == "FAIL_OPEN"
@@ -152,7 +152,7 @@ func (r *reader) addPlugin(d *document, a *Attachment, wasm *WasmModule, wasmPat
 
 // readEnvoyFilter returns an error for an EnvoyFilter that patches the
 // waypoint, because a patch can add or remove access control.
-func (r *reader) readEnvoyFilter(d *document) error {
+func (r *meshReader) readEnvoyFilter(d *manifestDocument) error {
 	var spec struct {
 		TargetRefs []targetRef `json:"targetRefs"`
 
@@ -163,7 +163,7 @@ func (r *reader) readEnvoyFilter(d *document) error {
 	}
 	for _, t := range spec.TargetRefs {
 		if t.Kind != "Gateway" || r.mesh.Waypoint == (Waypoint{d.Namespace, t.Name}) {
-			return d.Errorf("spec.configPatches", cannotSkip)
+			return d.Errorf("spec.configPatches", cannotSkipMessage)
 		}
 	}
 	r.warnf(d, "skipped because its targetRefs do not name the waypoint or a Service")

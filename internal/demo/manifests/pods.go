@@ -12,7 +12,7 @@ import (
 const maxReplicas = 100
 
 // readPods reads a Pod, or a controller such as a Deployment.
-func (r *reader) readPods(d *document) error {
+func (r *meshReader) readPods(d *manifestDocument) error {
 	info, err := d.DecodePods()
 	switch {
 	case err != nil:
@@ -28,7 +28,7 @@ func (r *reader) readPods(d *document) error {
 		p := &Pod{
 			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, Workload: d.Name, InDeployment: d.Kind != "Pod",
 			NamedPorts: map[string]uint16{}, Account: Account{d.Namespace, info.ServiceAccount},
-			HBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
+			UsesHBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
 		}
 		if p.InDeployment {
 			p.Name = fmt.Sprintf("%s-%d", d.Name, i)
@@ -52,14 +52,14 @@ const dataplaneModeLabel = "istio.io/dataplane-mode"
 // assignPodIPs assigns an IP address to each pod and adds the pods to the mesh.
 // A pod uses HBONE unless its data plane mode label, or that of its namespace,
 // is "none".
-func (r *reader) assignPodIPs() {
+func (r *meshReader) assignPodIPs() {
 	slices.SortFunc(r.pods, func(a, b *Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	taken := map[netip.Addr]bool{}
 	for _, p := range r.pods {
 		p.IP = allocateIP(podRange, p.Namespace+"/"+p.Name, taken)
-		p.HBONE = p.HBONE &&
+		p.UsesHBONE = p.UsesHBONE &&
 			cmp.Or(p.Labels[dataplaneModeLabel], r.namespaces[p.Namespace][dataplaneModeLabel]) != "none"
 	}
 	r.mesh.Pods = r.pods
@@ -67,7 +67,7 @@ func (r *reader) assignPodIPs() {
 
 // addClientPods creates a pod for each service account that has none, so that
 // every account can send requests.
-func (r *reader) addClientPods() {
+func (r *meshReader) addClientPods() {
 	taken, has := map[netip.Addr]bool{}, map[Account]bool{}
 	for _, p := range r.mesh.Pods {
 		taken[p.IP], has[p.Account] = true, true
@@ -88,6 +88,6 @@ func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) 
 	return &Pod{
 		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken),
 		Account: a, Workload: a.Name,
-		Labels: map[string]string{"app": a.Name}, HBONE: true,
+		Labels: map[string]string{"app": a.Name}, UsesHBONE: true,
 	}
 }

@@ -17,7 +17,7 @@ import (
 // readPolicies reads the policies in sources in the same way as "waypoint
 // authz". It also reads the mesh configuration, and returns an error if that
 // would change a decision.
-func (r *reader) readPolicies(sources []manifest.Source) error {
+func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
 	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only})
 	if err != nil {
@@ -46,7 +46,7 @@ func (r *reader) readPolicies(sources []manifest.Source) error {
 
 // checkPolicies validates the policies, and warns about those that neither the
 // waypoint nor ztunnel enforces as written.
-func (r *reader) checkPolicies() []error {
+func (r *meshReader) checkPolicies() []error {
 	w := r.mesh.Waypoint
 	waypoint := istio.Target{Gateway: istio.Object{Namespace: w.Namespace, Name: w.Name}}
 	for _, s := range r.mesh.Services {
@@ -67,7 +67,7 @@ func (r *reader) checkPolicies() []error {
 	return errs
 }
 
-func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
+func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
 	if err := p.Validate(istio.Newest); err != nil {
 		return r.policies.LocateErrors(err)
@@ -76,7 +76,7 @@ func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
-			if t := ztunnelTarget(pod); pod.HBONE && (p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
+			if t := ztunnelTarget(pod); pod.UsesHBONE && (p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
 				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
 				targets = []istio.Target{t}
 				break
@@ -94,7 +94,7 @@ func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
 			"whether requests are allowed",
-			r.policies.Policy(p.Namespace, p.Name).PlaceOf("spec.action"), name, p.Spec.GetProvider().GetName())
+			r.policies.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name, p.Spec.GetProvider().GetName())
 	}
 	for _, s := range rules.Skipped {
 		if s.Why == "targets other resources" {
@@ -120,9 +120,9 @@ func ztunnelTarget(pod *Pod) istio.Target {
 // compileZtunnelPolicies sets the L4 rules of each pod in the mesh. It warns
 // about Services whose pods deny the waypoint, which is the most common mistake
 // when a waypoint is added.
-func (r *reader) compileZtunnelPolicies() error {
+func (r *meshReader) compileZtunnelPolicies() error {
 	for _, pod := range r.mesh.Pods {
-		if !pod.HBONE {
+		if !pod.UsesHBONE {
 			continue
 		}
 		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
@@ -154,8 +154,8 @@ func (r *reader) compileZtunnelPolicies() error {
 // Allows reports whether ztunnel accepts a connection to port of the pod from a
 // peer with the given SPIFFE ID and address.
 func (p *Pod) Allows(principal string, source netip.Addr, port uint16) bool {
-	q := query.Query{TCP: true, Source: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port}
-	request, err := q.Request(pathnorm.Base)
+	q := query.Query{TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port}
+	request, err := q.ToAuthzRequest(pathnorm.Base)
 	return err == nil && !slices.ContainsFunc(p.ztunnelRules, func(s authz.Stage) bool {
 		return s.Enforced != nil && !s.Enforced.Decide(request).Allowed
 	})

@@ -11,7 +11,7 @@ import (
 // VirtualService.
 type Route struct {
 	Namespace, Name string
-	Parents         []Parent
+	Parents         []RouteParent
 	Rules           []Rule
 	// VirtualService is true for a VirtualService, in which the first matching
 	// rule applies. In an HTTPRoute, the most specific match applies.
@@ -19,7 +19,7 @@ type Route struct {
 	// Incomplete is true if the demo skips a match that istiod may use.
 	Incomplete bool
 
-	doc          *document
+	doc          *manifestDocument
 	hostSuffixes []string // of wildcard hosts
 	exportTo     []string
 	created      time.Time
@@ -27,7 +27,7 @@ type Route struct {
 
 // A Parent is a Service that a route is attached to. A Port of 0 means all of
 // the Service's ports.
-type Parent struct {
+type RouteParent struct {
 	Namespace, Name string
 	Port            uint16
 }
@@ -35,8 +35,8 @@ type Parent struct {
 // A Rule is one rule of a route.
 type Rule struct {
 	Name     string // "" : none
-	Matches  []Match
-	Filters  []Filter
+	Matches  []RouteMatch
+	Filters  []RouteFilter
 	Backends []Backend
 	Timeout  time.Duration // 0: none
 	// Retries is nil for Istio's default retry policy.
@@ -47,7 +47,7 @@ type Rule struct {
 }
 
 // A Match is a set of conditions on a request, all of which must be met.
-type Match struct {
+type RouteMatch struct {
 	Path    *PathMatch   `json:"path"`
 	Headers []ValueMatch `json:"headers"`
 	Query   []ValueMatch `json:"queryParams"`
@@ -78,7 +78,7 @@ type ValueMatch struct {
 
 // A Filter modifies a request or its response. Only the field that corresponds
 // to Type is set.
-type Filter struct {
+type RouteFilter struct {
 	Type     string          `json:"type"`
 	Request  *HeaderModifier `json:"requestHeaderModifier"`
 	Response *HeaderModifier `json:"responseHeaderModifier"`
@@ -138,7 +138,7 @@ type Backend struct {
 
 // checkRoute warns about the Services, ports and subsets that route refers to
 // and that do not exist. As in a cluster, these are not errors.
-func (r *reader) checkRoute(route *Route) {
+func (r *meshReader) checkRoute(route *Route) {
 	for _, p := range route.Parents {
 		if s := r.mesh.Service(p.Namespace, p.Name); s == nil {
 			r.warnf(route.doc, "has no effect on Service %s/%s, which does not exist or does not use the waypoint",

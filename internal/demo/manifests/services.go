@@ -22,10 +22,10 @@ var (
 
 type loadedService struct {
 	*Service
-	doc *document
+	doc *manifestDocument
 }
 
-func (r *reader) readService(d *document) error {
+func (r *meshReader) readService(d *manifestDocument) error {
 	spec, err := d.DecodeService()
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (r *reader) readService(d *document) error {
 		r.warnf(d, "skipped because a headless Service has no cluster IP for a waypoint to serve")
 		return nil
 	}
-	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector, Demo: d.file.Demo}
+	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector, BuiltIn: d.file.BuiltIn}
 	if spec.ClusterIP != "" {
 		a, err := netip.ParseAddr(spec.ClusterIP)
 		if err != nil {
@@ -92,12 +92,12 @@ func portProtocol(p manifest.ServicePortInfo) Protocol {
 	if slices.Contains([]uint16{25, 53, 3306, 27017}, p.Port) {
 		return TCP
 	}
-	return Auto
+	return AutoDetect
 }
 
 // resolveServices assigns a cluster IP to each Service that has none, and
 // determines which Services use the waypoint.
-func (r *reader) resolveServices() error {
+func (r *meshReader) resolveServices() error {
 	slices.SortFunc(r.services, func(a, b loadedService) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})

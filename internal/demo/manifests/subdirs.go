@@ -95,7 +95,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	}
 	needed := map[string]bool{"": true}
 	for _, f := range files {
-		resources, err := manifest.ReadResources(manifest.Source{Name: f.Name, Data: f.Data})
+		resources, err := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
 		if err != nil && !isToolFile(&f, resources, err) && accessControlText.Match(f.Data) ||
 			slices.ContainsFunc(resources, func(r *manifest.Resource) bool {
 				return controlsAccess(r) && !inTop[objectKey(r)]
@@ -118,7 +118,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.Subdirectory &&
 				(controlsAccess(r) || controlsAccess(old.Resource)) && !bytes.Equal(old.JSON(), r.JSON()) {
 				return nil, nil, fmt.Errorf("%s is defined more than once, at %s and at %s; remove one definition",
-					r, old.Place, r.Place)
+					r, old.SourceLocation, r.SourceLocation)
 			}
 			definitions[objectKey(r)] = definition{r, f.Subdirectory}
 		}

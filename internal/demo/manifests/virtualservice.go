@@ -18,9 +18,9 @@ func appliesToMesh(gateways []string) bool {
 	return len(gateways) == 0 || slices.Contains(gateways, "mesh")
 }
 
-func (r *reader) readVirtualService(d *document) error {
+func (r *meshReader) readVirtualService(d *manifestDocument) error {
 	spec := &networkingv1.VirtualService{}
-	if err := d.DecodeMessage(spec); err != nil {
+	if err := d.DecodeProtoSpec(spec); err != nil {
 		return err
 	}
 	if !appliesToMesh(spec.GetGateways()) {
@@ -32,7 +32,7 @@ func (r *reader) readVirtualService(d *document) error {
 		if suffix, ok := wildcardSuffix(host); ok {
 			route.hostSuffixes = append(route.hostSuffixes, suffix)
 		} else if namespace, name, ok := r.parseHost(d, host); ok {
-			route.Parents = append(route.Parents, Parent{Namespace: namespace, Name: name})
+			route.Parents = append(route.Parents, RouteParent{Namespace: namespace, Name: name})
 		} else {
 			r.warnf(d, "skipped for the host %q, which is not a Service", host)
 		}
@@ -43,7 +43,7 @@ func (r *reader) readVirtualService(d *document) error {
 	if len(route.Parents) == 0 && len(route.hostSuffixes) == 0 {
 		return nil
 	}
-	r.skipOtherFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
+	r.skipUnsupportedFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
 	for i, in := range spec.GetHttp() {
 		rule, err := r.convertHTTPRule(route, fmt.Sprintf("spec.http[%d]", i), in)
 		if err != nil {
@@ -67,18 +67,18 @@ func GRPCStatus(name string) (codes.Code, bool) {
 
 // convertHTTPRule converts the rule at path in the VirtualService route. The
 // result has no matches if the demo skips the rule.
-func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (Rule, error) {
+func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (Rule, error) {
 	d := route.doc
 	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
 	if in.GetDelegate() != nil {
-		return out, d.Errorf(path+".delegate", cannotSkip)
+		return out, d.Errorf(path+".delegate", cannotSkipMessage)
 	}
-	r.skipOtherFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers",
+	r.skipUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers",
 		"fault", "directResponse")
-	r.skipOtherFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
-	r.skipOtherFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
-	if other := otherFields(in.GetFault().GetAbort(), "httpStatus", "grpcStatus", "percentage"); len(other) > 0 {
-		return out, d.Errorf(path+".fault.abort."+other[0], cannotSkip)
+	r.skipUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
+	r.skipUnsupportedFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
+	if other := unsupportedFields(in.GetFault().GetAbort(), "httpStatus", "grpcStatus", "percentage"); len(other) > 0 {
+		return out, d.Errorf(path+".fault.abort."+other[0], cannotSkipMessage)
 	}
 	if name := in.GetFault().GetAbort().GetGrpcStatus(); name != "" {
 		if _, ok := GRPCStatus(name); !ok {
@@ -87,11 +87,11 @@ func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTT
 		}
 	}
 	if len(in.GetMatch()) == 0 {
-		out.Matches = []Match{{}}
+		out.Matches = []RouteMatch{{}}
 	}
 	for i, m := range in.GetMatch() {
 		at := fmt.Sprintf("%s.match[%d]", path, i)
-		other := otherFields(m, "name", "uri", "method", "scheme", "authority", "headers",
+		other := unsupportedFields(m, "name", "uri", "method", "scheme", "authority", "headers",
 			"withoutHeaders", "queryParams",
 			"ignoreUriCase", "port", "gateways", "statPrefix")
 		if slices.ContainsFunc(sortedKeys(m.GetHeaders()), func(name string) bool {
@@ -106,7 +106,7 @@ func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTT
 			out.Matches = append(out.Matches, convertHTTPMatch(m))
 		case len(in.GetRoute()) == 0 || in.GetFault().GetAbort() != nil:
 			// The rule keeps requests from reaching the backend.
-			return out, d.Errorf(at+"."+other[0], cannotSkip)
+			return out, d.Errorf(at+"."+other[0], cannotSkipMessage)
 		default:
 			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
 			// istiod also drops a match with sourceLabels for a waypoint.
@@ -114,7 +114,7 @@ func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTT
 		}
 	}
 	for i, to := range in.GetRoute() {
-		r.skipOtherFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
+		r.skipUnsupportedFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
 		namespace, name, _ := r.parseHost(d, to.GetDestination().GetHost())
 		weight := uint32(max(to.GetWeight(), 0))
 		if len(in.GetRoute()) == 1 {
@@ -126,19 +126,19 @@ func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTT
 		})
 	}
 	if h := in.GetHeaders(); h != nil {
-		out.Filters = append(out.Filters, Filter{Request: convertHeaderOperations(h.GetRequest())},
-			Filter{Response: convertHeaderOperations(h.GetResponse())})
+		out.Filters = append(out.Filters, RouteFilter{Request: convertHeaderOperations(h.GetRequest())},
+			RouteFilter{Response: convertHeaderOperations(h.GetResponse())})
 	}
 	if w := in.GetRewrite(); w != nil {
-		r.skipOtherFields(d, path+".rewrite", w, "uri", "authority")
+		r.skipUnsupportedFields(d, path+".rewrite", w, "uri", "authority")
 		rewrite := &Rewrite{Hostname: w.GetAuthority()}
 		if w.GetUri() != "" {
 			rewrite.Path = &PathModifier{Type: "Literal", Prefix: w.GetUri()}
 		}
-		out.Filters = append(out.Filters, Filter{Rewrite: rewrite})
+		out.Filters = append(out.Filters, RouteFilter{Rewrite: rewrite})
 	}
 	if x := in.GetRedirect(); x != nil {
-		r.skipOtherFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
+		r.skipUnsupportedFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
 		redirect := &Redirect{
 			Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()),
 			StatusCode: int(cmp.Or(x.GetRedirectCode(), 301)),
@@ -146,7 +146,7 @@ func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTT
 		if x.GetUri() != "" {
 			redirect.Path = &PathModifier{Type: "ReplaceFullPath", Full: x.GetUri()}
 		}
-		out.Filters = append(out.Filters, Filter{Redirect: redirect})
+		out.Filters = append(out.Filters, RouteFilter{Redirect: redirect})
 	}
 	out.Fault, out.DirectResponse = in.GetFault(), in.GetDirectResponse()
 	return out, nil
@@ -166,8 +166,8 @@ func convertHeaderOperations(h *networkingv1.Headers_HeaderOperations) *HeaderMo
 	return out
 }
 
-func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) Match {
-	out := Match{Name: in.GetName(), IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
+func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) RouteMatch {
+	out := RouteMatch{Name: in.GetName(), IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
 	if u := in.GetUri(); u != nil {
 		kind, value := convertStringMatch(u)
 		if kind == "Prefix" {

@@ -38,26 +38,26 @@ func (w *warnings) lines() []string {
 }
 
 // warnf records a warning about d.
-func (r *reader) warnf(d *document, format string, args ...any) {
+func (r *meshReader) warnf(d *manifestDocument, format string, args ...any) {
 	r.warnings.add(d.String(), format, args...)
 }
 
 // skipField records that the demo ignores the field at path.
-func (r *reader) skipField(d *document, path string) {
+func (r *meshReader) skipField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
 // skipOtherFields calls skipField for each field of m that is set and is not in
 // supported. The message m is at path in d.
-func (r *reader) skipOtherFields(d *document, path string, m proto.Message, supported ...string) {
-	for _, name := range otherFields(m, supported...) {
+func (r *meshReader) skipUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
+	for _, name := range unsupportedFields(m, supported...) {
 		r.skipField(d, path+"."+name)
 	}
 }
 
 // otherFields returns the JSON names of the fields of m that are set and are
 // not in supported.
-func otherFields(m proto.Message, supported ...string) []string {
+func unsupportedFields(m proto.Message, supported ...string) []string {
 	var names []string
 	message := m.ProtoReflect()
 	fields := message.Descriptor().Fields()

@@ -30,7 +30,7 @@ type podApp struct {
 
 func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp, error) {
 	if backend != "" {
-		_, version := p.Canonical()
+		_, version := p.CanonicalService()
 		return &podApp{instance: p.Name, version: version, backend: backend}, nil
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -41,7 +41,7 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 		instance: p.Name, tlsConfig: tlsConfig, listener: l,
 		httpConns: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()},
 	}
-	_, a.version = p.Canonical()
+	_, a.version = p.CanonicalService()
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -54,7 +54,7 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 // matches reports whether a is the application that newPodApp would create for
 // p and backend.
 func (a *podApp) matches(p *manifests.Pod, backend string) bool {
-	_, version := p.Canonical()
+	_, version := p.CanonicalService()
 	return a.backend == backend && a.instance == p.Name && a.version == version
 }
 

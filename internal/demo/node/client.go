@@ -63,7 +63,7 @@ func (c *Client) Tunnel(
 		if err != nil {
 			return nil, err
 		}
-		return hbone.NetConn(t), nil
+		return hbone.ToNetConn(t), nil
 	}
 }
 

@@ -42,9 +42,9 @@ type runningPod struct {
 	mu sync.Mutex
 	// current is the pod from the latest manifests, which has the current
 	// policies.
-	current *manifests.Pod
+	latestPod *manifests.Pod
 	// open holds the tunnels in use, so that a policy change can reset them.
-	open map[*h2.Stream]tunnelPeer
+	openTunnels map[*h2.Stream]tunnelPeer
 }
 
 // tunnelPeer has the attributes of a tunnel that L4 policies can match.
@@ -55,21 +55,21 @@ type tunnelPeer struct {
 
 // admit reports whether the pod's policies allow the tunnel, and tracks it if
 // they do.
-func (r *runningPod) admit(s *h2.Stream, peer tunnelPeer) bool {
+func (r *runningPod) admitTunnel(s *h2.Stream, peer tunnelPeer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// The waypoint is the only client of the demo's pods.
-	if !r.current.Allows(peer.principal, manifests.WaypointIP, peer.port) {
+	if !r.latestPod.Allows(peer.principal, manifests.WaypointIP, peer.port) {
 		return false
 	}
-	r.open[s] = peer
+	r.openTunnels[s] = peer
 	return true
 }
 
-func (r *runningPod) untrack(s *h2.Stream) {
+func (r *runningPod) untrackTunnel(s *h2.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.open, s)
+	delete(r.openTunnels, s)
 }
 
 // updatePolicies applies the policies of p. Like ztunnel, it resets the open
@@ -77,8 +77,8 @@ func (r *runningPod) untrack(s *h2.Stream) {
 func (r *runningPod) updatePolicies(p *manifests.Pod) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.current = p
-	for s, peer := range r.open {
+	r.latestPod = p
+	for s, peer := range r.openTunnels {
 		if !p.Allows(peer.principal, manifests.WaypointIP, peer.port) {
 			s.Reset(message.Cancel)
 		}
@@ -93,14 +93,14 @@ func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *Desti
 // Sync starts and stops pods so that exactly the given pods are running. The
 // backends map gives, by pod IP, the host:port of a user's server that replaces
 // the pod's built-in application.
-func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string) error {
+func (d *Destination) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	wanted := map[netip.Addr]bool{}
 	for _, p := range pods {
 		wanted[p.IP] = true
 		if r := d.pods[p.IP]; r != nil {
-			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE &&
+			if r.pod.Account == p.Account && r.pod.UsesHBONE == p.UsesHBONE &&
 				slices.Equal(r.pod.ContainerPorts, p.ContainerPorts) && r.app.matches(p, backends[p.IP]) {
 				r.updatePolicies(p)
 				continue
@@ -124,7 +124,7 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 
 // Close stops all pods.
 func (d *Destination) Close() {
-	_ = d.Sync(nil, nil) // stopping pods cannot fail
+	_ = d.SyncPods(nil, nil) // stopping pods cannot fail
 }
 
 func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
@@ -138,8 +138,8 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 	if err != nil {
 		return nil, err
 	}
-	r := &runningPod{pod: p, app: a, stop: func() {}, current: p, open: map[*h2.Stream]tunnelPeer{}}
-	if !p.HBONE {
+	r := &runningPod{pod: p, app: a, stop: func() {}, latestPod: p, openTunnels: map[*h2.Stream]tunnelPeer{}}
+	if !p.UsesHBONE {
 		for _, port := range listenPorts(p) {
 			d.network.SetRoute(netip.AddrPortFrom(p.IP, port), a.addr())
 		}
@@ -225,11 +225,11 @@ func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 		respond(400, true)
 		return
 	}
-	if !r.admit(s, tunnelPeer{principal, target.Port()}) {
+	if !r.admitTunnel(s, tunnelPeer{principal, target.Port()}) {
 		respond(401, true)
 		return
 	}
-	defer r.untrack(s)
+	defer r.untrackTunnel(s)
 	if ports := listenPorts(r.pod); ports[0] != 0 && !slices.Contains(ports, target.Port()) {
 		respond(503, true) // connection refused
 		return

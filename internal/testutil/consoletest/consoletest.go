@@ -43,12 +43,12 @@ import (
 
 // A Main runs the program under test with args, which exclude the program's
 // name, and returns its exit code.
-type Main func(args []string, stdin io.Reader, stdout, stderr io.Writer) int
+type MainFunc func(args []string, stdin io.Reader, stdout, stderr io.Writer) int
 
 // Run runs the examples in file in a temporary directory and fails the test if
 // their output differs from the file. If update is true, it rewrites the file
 // with the actual output instead.
-func Run(t *testing.T, file, program string, main Main, update bool) {
+func Run(t *testing.T, file, program string, main MainFunc, update bool) {
 	t.Helper()
 	file, err := filepath.Abs(file)
 	if err != nil {
@@ -59,7 +59,7 @@ func Run(t *testing.T, file, program string, main Main, update bool) {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	r := &runner{program: program, main: main}
+	r := &exampleRunner{program: program, main: main}
 	got, err := r.runMarkdown(string(raw))
 	if err != nil {
 		t.Fatalf("%s: %v", filepath.Base(file), err)
@@ -88,9 +88,9 @@ func firstDifference(got, want string) string {
 	return "one is longer than the other"
 }
 
-type runner struct {
+type exampleRunner struct {
 	program      string
-	main         Main
+	main         MainFunc
 	lastExitCode int
 	// uncheckedCommand is the last command, unless "echo $?" has printed its
 	// exit code.
@@ -99,11 +99,11 @@ type runner struct {
 
 // runMarkdown runs the examples in text and returns text with the expected
 // output replaced by the actual output.
-func (r *runner) runMarkdown(text string) (string, error) {
+func (r *exampleRunner) runMarkdown(text string) (string, error) {
 	var out, block strings.Builder
 	fence, info, before := "", "", ""
 	for i, line := range strings.SplitAfter(text, "\n") {
-		mark, rest, isFence := cutFence(line)
+		mark, rest, isFence := parseCodeFence(line)
 		switch {
 		case fence == "" && isFence:
 			fence, info = mark, rest
@@ -139,7 +139,7 @@ func (r *runner) runMarkdown(text string) (string, error) {
 // next block.
 var fileNamePattern = regexp.MustCompile("`([^`\\s]+\\.[a-z]+)`:$")
 
-func cutFence(line string) (mark, info string, ok bool) {
+func parseCodeFence(line string) (mark, info string, ok bool) {
 	for _, mark := range []string{"````", "```"} {
 		if rest, found := strings.CutPrefix(line, mark); found {
 			return mark, strings.TrimSpace(rest), true
@@ -148,7 +148,7 @@ func cutFence(line string) (mark, info string, ok bool) {
 	return "", "", false
 }
 
-func (r *runner) runBlock(info, body string) (string, error) {
+func (r *exampleRunner) runBlock(info, body string) (string, error) {
 	language, name, named := strings.Cut(info, " ")
 	switch {
 	case language == "console":
@@ -167,7 +167,7 @@ func (r *runner) runBlock(info, body string) (string, error) {
 
 // runConsoleBlock runs the commands in body and returns them, each followed by
 // its output.
-func (r *runner) runConsoleBlock(body string) (string, error) {
+func (r *exampleRunner) runConsoleBlock(body string) (string, error) {
 	var out strings.Builder
 	lines := strings.SplitAfter(body, "\n")
 	for i := 0; i < len(lines); i++ {
@@ -195,7 +195,7 @@ func (r *runner) runConsoleBlock(body string) (string, error) {
 
 // checkLastExitCode returns an error if the last command exited with a code
 // above 1 and no "echo $?" followed it.
-func (r *runner) checkLastExitCode() error {
+func (r *exampleRunner) checkLastExitCode() error {
 	if r.uncheckedCommand != "" && r.lastExitCode > 1 {
 		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",
 			r.uncheckedCommand, r.lastExitCode)
@@ -204,7 +204,7 @@ func (r *runner) checkLastExitCode() error {
 	return nil
 }
 
-func (r *runner) runCommand(command string) (string, error) {
+func (r *exampleRunner) runCommand(command string) (string, error) {
 	if command == "echo $?" {
 		r.uncheckedCommand = ""
 		return fmt.Sprintln(r.lastExitCode), nil

@@ -25,7 +25,7 @@ type Options struct {
 	PolicyCount int
 	// Changed adds a method to one rule in the first namespace, so that two
 	// generated directories can be compared.
-	Changed bool
+	ChangeOneRule bool
 	// Varied makes the mesh more like one that has grown over years. Each
 	// namespace gets twelve Services, and each policy has one to four distinct
 	// rules.
@@ -41,10 +41,10 @@ const (
 
 // Write creates in dir one subdirectory for each namespace and one for the
 // mesh-wide resources.
-func Write(dir string, o Options) error {
+func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
-		t := team{name: fmt.Sprintf("team-%04d", i), number: i, changed: o.Changed && i == 0, varied: o.Varied}
+		t := teamNamespace{name: fmt.Sprintf("team-%04d", i), number: i, hasChangedRule: o.ChangeOneRule && i == 0, varied: o.Varied}
 		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
 		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
 		files[t.name+"/policies.yaml"] = t.policiesYAML()
@@ -83,15 +83,15 @@ spec:
 `
 
 // A team generates the manifests of one namespace.
-type team struct {
-	name    string
-	number  int
-	changed bool
-	varied  bool
+type teamNamespace struct {
+	name           string
+	number         int
+	hasChangedRule bool
+	varied         bool
 }
 
 // serviceCount returns the number of Services in the team's namespace.
-func (t *team) serviceCount() int {
+func (t *teamNamespace) serviceCount() int {
 	if t.varied {
 		return variedServicesPerNamespace
 	}
@@ -100,10 +100,10 @@ func (t *team) serviceCount() int {
 
 // isAmbient reports whether the team's pods use ambient mode instead of
 // sidecars.
-func (t *team) isAmbient() bool    { return t.number%4 != 3 }
-func (t *team) usesWaypoint() bool { return t.number%2 == 0 }
+func (t *teamNamespace) isAmbient() bool    { return t.number%4 != 3 }
+func (t *teamNamespace) usesWaypoint() bool { return t.number%2 == 0 }
 
-func (t *team) namespaceYAML() string {
+func (t *teamNamespace) namespaceYAML() string {
 	labels := "istio-injection: enabled"
 	if t.isAmbient() {
 		labels = "istio.io/dataplane-mode: ambient"
@@ -131,7 +131,7 @@ func serviceName(i int) string {
 	}[i%variedServicesPerNamespace]
 }
 
-func (t *team) workloadsYAML() string {
+func (t *teamNamespace) workloadsYAML() string {
 	var b strings.Builder
 	for i := range t.serviceCount() {
 		fmt.Fprintf(&b, `---
@@ -167,7 +167,7 @@ spec:
 	return b.String()
 }
 
-func (t *team) policiesYAML() string {
+func (t *teamNamespace) policiesYAML() string {
 	var b strings.Builder
 	for i := range policiesPerNamespace {
 		t.writePolicy(&b, i)
@@ -176,7 +176,7 @@ func (t *team) policiesYAML() string {
 }
 
 // writePolicy writes the team's i-th policy to b.
-func (t *team) writePolicy(b *strings.Builder, i int) {
+func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
 	name, head, rule := serviceName(i%t.serviceCount()), "", ""
 	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.number/7*7+i%7, serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
@@ -184,7 +184,7 @@ func (t *team) writePolicy(b *strings.Builder, i int) {
 		target = fmt.Sprintf("  selector:\n    matchLabels: {app: %s}\n", name)
 	}
 	methods := "[GET, HEAD]"
-	if t.changed && i == 0 {
+	if t.hasChangedRule && i == 0 {
 		methods = "[GET, HEAD, DELETE]"
 	}
 	switch {

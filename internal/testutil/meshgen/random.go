@@ -138,7 +138,7 @@ func (g *randomGenerator) randomQuery() TargetedQuery {
 	q := TargetedQuery{Query: query.Query{Method: g.pick("GET", "POST"), Path: g.pick("/a", "/b")}}
 	q.For = g.pick("", "Service/shop/cart", "Service/shop/cart", "Service/shop/stock", "Pod/shop/app=cart",
 		"Gateway/shop/waypoint", "Gateway/shop/ingress", "Pod/shop/istio=ingressgateway")
-	q.Source = g.pick("", "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/front",
+	q.ClientIdentity = g.pick("", "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/front",
 		"cluster.local/ns/jobs/sa/batch", "cluster.local/ns/istio-system/sa/istio-ingressgateway")
 	if g.IntN(3) == 0 {
 		q.SourceIP = netip.MustParseAddr(g.pick("10.1.2.3", "192.0.2.7"))

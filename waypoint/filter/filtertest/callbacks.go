@@ -112,7 +112,7 @@ func (l *FakeCallbacks) OnEnd(f func()) { l.endCallbacks = append(l.endCallbacks
 
 // End simulates the end of the request by calling the functions passed to
 // OnEnd.
-func (l *FakeCallbacks) End() {
+func (l *FakeCallbacks) EndRequest() {
 	for _, f := range l.endCallbacks {
 		f()
 	}
@@ -121,7 +121,7 @@ func (l *FakeCallbacks) End() {
 
 // Hold adds n to l.HeldBytes. It returns false instead if l.BudgetExhausted is
 // set.
-func (l *FakeCallbacks) Hold(n int) bool {
+func (l *FakeCallbacks) HoldMemory(n int) bool {
 	if l.BudgetExhausted {
 		return false
 	}
@@ -131,7 +131,7 @@ func (l *FakeCallbacks) Hold(n int) bool {
 
 // Reserve returns a reservation whose budget is empty if l.BudgetExhausted is
 // set, and unlimited otherwise.
-func (l *FakeCallbacks) Reserve() *filter.Reservation {
+func (l *FakeCallbacks) NewReservation() *filter.Reservation {
 	return filter.NewReservation(fakeBudget{exhausted: l.BudgetExhausted})
 }
 

@@ -21,7 +21,7 @@ type Action struct {
 	Filters []filter.HTTP
 	// Unsampled is the fraction of matching requests, from 0 to 1, for which no
 	// filter runs.
-	Unsampled float64
+	UnsampledFraction float64
 }
 
 // A Filter runs the filters that its matcher selects.
@@ -37,20 +37,20 @@ type Filter struct {
 
 // A selection holds the filters that the matcher selected for a request, and
 // the number of them that have run.
-type selection struct {
+type filterSelection struct {
 	filters  []filter.HTTP
 	ranCount int
 }
 
-func (f *Filter) selectFilters(x *filter.Exchange) *selection {
+func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
 	action := filter.PerRouteOr(x, f.Name(), f.Matcher).match(x)
 	if action == nil {
 		action = &f.Default
 	}
-	if action.Unsampled > 0 && rand.Float64() < action.Unsampled { // Sampling needs no secrecy.
-		return &selection{}
+	if action.UnsampledFraction > 0 && rand.Float64() < action.UnsampledFraction { // Sampling needs no secrecy.
+		return &filterSelection{}
 	}
-	return &selection{filters: action.Filters}
+	return &filterSelection{filters: action.Filters}
 }
 
 // Request implements [filter.HTTP].
@@ -68,16 +68,16 @@ func (f *Filter) Request(x *filter.Exchange) filter.Action {
 
 // Response implements [filter.Responder].
 func (f *Filter) Response(x *filter.Exchange) {
-	if s, ok := x.Local(f).(*selection); ok {
-		s.respond(x)
+	if s, ok := x.Local(f).(*filterSelection); ok {
+		s.runResponseFilters(x)
 	}
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
-func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).respond(x) }
+func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).runResponseFilters(x) }
 
 // respond passes the response through the filters in reverse order.
-func (s *selection) respond(x *filter.Exchange) {
+func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
 		if r, ok := inner.(filter.Responder); ok && i < s.ranCount {
 			r.Response(x)
@@ -94,7 +94,7 @@ func (s *selection) respond(x *filter.Exchange) {
 func (f *Filter) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
 	filters := f.Default.Filters
-	if s, ok := x.Local(f).(*selection); ok {
+	if s, ok := x.Local(f).(*filterSelection); ok {
 		filters = s.filters
 	}
 	for _, inner := range filters {

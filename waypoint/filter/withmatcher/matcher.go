@@ -20,13 +20,13 @@ import (
 // A Matcher is a compiled xds.type.matcher.v3.Matcher. It is safe for
 // concurrent use.
 type Matcher struct {
-	root    node
+	root    matcherNode
 	filters []filter.HTTP // of all actions
 }
 
 // A node returns the action for a request, or nil if it has none. As in Envoy,
 // the search then continues with the next candidate.
-type node func(x *filter.Exchange) *Action
+type matcherNode func(x *filter.Exchange) *Action
 
 type predicate func(x *filter.Exchange) bool
 
@@ -43,7 +43,7 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
-	c := &compiler{compileAction: action}
+	c := &matcherCompiler{compileAction: action}
 	root, err := c.compileMatcher(m)
 	if err != nil {
 		return nil, err
@@ -51,13 +51,13 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 	return &Matcher{root: root, filters: c.filters}, nil
 }
 
-type compiler struct {
+type matcherCompiler struct {
 	compileAction func(config *anypb.Any) (*Action, error)
 	filters       []filter.HTTP
 }
 
 // firstMatch returns a node that tries the given nodes in order.
-func firstMatch(nodes []node) node {
+func firstMatch(nodes []matcherNode) matcherNode {
 	return func(x *filter.Exchange) *Action {
 		for _, n := range nodes {
 			if a := n(x); a != nil {
@@ -68,8 +68,8 @@ func firstMatch(nodes []node) node {
 	}
 }
 
-func (c *compiler) compileMatcher(m *xdsv3.Matcher) (node, error) {
-	var nodes []node
+func (c *matcherCompiler) compileMatcher(m *xdsv3.Matcher) (matcherNode, error) {
+	var nodes []matcherNode
 	for i, entry := range m.GetMatcherList().GetMatchers() {
 		matches, err := compilePredicate(entry.GetPredicate())
 		if err != nil {
@@ -103,7 +103,7 @@ func (c *compiler) compileMatcher(m *xdsv3.Matcher) (node, error) {
 	return firstMatch(nodes), nil
 }
 
-func (c *compiler) compileTree(t *xdsv3.Matcher_MatcherTree) (node, error) {
+func (c *matcherCompiler) compileTree(t *xdsv3.Matcher_MatcherTree) (matcherNode, error) {
 	read, err := compileInput(t.GetInput().GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func (c *compiler) compileTree(t *xdsv3.Matcher_MatcherTree) (node, error) {
 	// In descending order, a key comes before its own prefixes.
 	keys := slices.Sorted(maps.Keys(entries))
 	slices.Reverse(keys)
-	nodes := make(map[string]node, len(keys))
+	nodes := make(map[string]matcherNode, len(keys))
 	for _, key := range keys {
 		if nodes[key], err = c.compileOnMatch(entries[key]); err != nil {
 			return nil, fmt.Errorf("map[%q]: %w", key, err)
@@ -145,7 +145,7 @@ func (c *compiler) compileTree(t *xdsv3.Matcher_MatcherTree) (node, error) {
 	}, nil
 }
 
-func (c *compiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (node, error) {
+func (c *matcherCompiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (matcherNode, error) {
 	switch {
 	case m.GetKeepMatching():
 		return nil, errors.New("keep_matching is not supported")
@@ -200,7 +200,7 @@ func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredica
 		return nil, errors.New("custom_match is not supported; use value_match")
 	}
 	var pattern matcherv3.StringMatcher
-	if err := Convert(p.GetValueMatch(), &pattern); err != nil {
+	if err := ConvertMatcher(p.GetValueMatch(), &pattern); err != nil {
 		return nil, err
 	}
 	values, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -214,7 +214,7 @@ func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredica
 
 // Convert copies a matcher message between its Envoy and xDS variants, which
 // have the same wire format.
-func Convert(from, to proto.Message) error {
+func ConvertMatcher(from, to proto.Message) error {
 	b, err := proto.Marshal(from)
 	if err != nil {
 		return err

@@ -41,35 +41,35 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 type httpFilter struct {
 	filter.Named
-	disabled   bool
-	status     int
-	controller *gradientController
-	blocked    *metrics.Counter
+	disabled        bool
+	rejectionStatus int
+	controller      *gradientController
+	blockedRequests *metrics.Counter
 }
 
 func compile(
 	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
 ) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
-		blocked: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
+		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), rejectionStatus: http.StatusServiceUnavailable,
+		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
 	if s := int(c.GetConcurrencyLimitExceededStatus().GetCode()); s >= http.StatusBadRequest {
-		f.status = s
+		f.rejectionStatus = s
 	}
 	g := c.GetGradientControllerConfig()
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
 		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
-		jitter:           xdsvalue.Or(minRTTParams.GetJitter(), 15) / 100,
-		latencyBuffer:    xdsvalue.Or(minRTTParams.GetBuffer(), 25) / 100,
-		minRTTSamples:    int(xdsvalue.Or(minRTTParams.GetRequestCount(), 50)),
-		probeConcurrency: float64(xdsvalue.Or(minRTTParams.GetMinConcurrency(), 3)),
+		jitter:           xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
+		latencyBuffer:    xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples:    int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
+		probeConcurrency: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
 		updateInterval:   limitParams.GetConcurrencyUpdateInterval().AsDuration(),
-		maxLimit:         float64(xdsvalue.Or(limitParams.GetMaxConcurrencyLimit(), 1000)),
-		quantile:         xdsvalue.Or(g.GetSampleAggregatePercentile(), 50) / 100,
+		maxLimit:         float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
+		quantile:         xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
-	p.minLimit = float64(xdsvalue.Or(limitParams.GetMinConcurrencyLimit(), uint32(p.probeConcurrency)))
+	p.minLimit = float64(xdsvalue.ValueOr(limitParams.GetMinConcurrencyLimit(), uint32(p.probeConcurrency)))
 	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}
@@ -82,8 +82,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	if !f.controller.tryAcquire(time.Now()) {
-		f.blocked.Inc()
-		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit",
+		f.blockedRequests.Inc()
+		return x.Reply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
 			Details: "reached_concurrency_limit", Cause: failures.RateLimited,
 			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}

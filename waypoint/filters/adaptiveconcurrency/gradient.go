@@ -38,14 +38,14 @@ type gradientController struct {
 	inFlight float64
 	// latencies holds the samples taken since the last limit update, or during
 	// the current measurement.
-	latencies       []time.Duration
-	sampleStart     time.Time // requests started earlier are not sampled
-	nextUpdate      time.Time // time of the next limit update
-	nextMeasurement time.Time // start of the next minRTT measurement
-	measuring       bool
-	savedLimit      float64       // limit to restore after the measurement
-	minRTT          time.Duration // latency at minimal concurrency
-	updatesAtMin    int           // consecutive updates that kept minLimit
+	latencies             []time.Duration
+	sampleStart           time.Time // requests started earlier are not sampled
+	nextUpdate            time.Time // time of the next limit update
+	nextMinRTTMeasurement time.Time // start of the next minRTT measurement
+	measuringMinRTT       bool
+	savedLimit            float64       // limit to restore after the measurement
+	minRTT                time.Duration // latency at minimal concurrency
+	updatesAtMinLimit     int           // consecutive updates that kept minLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -54,15 +54,15 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 		minRTT: p.fixedMinRTT,
 	}
 	if p.minRTTInterval > 0 {
-		g.startMeasurement(now)
+		g.startMinRTTMeasurement(now)
 	}
 	return g
 }
 
 // startMeasurement starts measuring minRTT. It saves the current limit and
 // lowers it to probeConcurrency.
-func (g *gradientController) startMeasurement(now time.Time) {
-	g.measuring, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency,
+func (g *gradientController) startMinRTTMeasurement(now time.Time) {
+	g.measuringMinRTT, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency,
 		g.latencies[:0], now
 }
 
@@ -71,7 +71,7 @@ func (g *gradientController) startMeasurement(now time.Time) {
 func (g *gradientController) tryAcquire(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.advance(now)
+	g.runDueUpdates(now)
 	if g.inFlight >= math.Floor(g.limit) {
 		return false
 	}
@@ -93,12 +93,12 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	} else {
 		g.latencies[rand.IntN(maxSamples)] = now.Sub(start)
 	}
-	if g.measuring && len(g.latencies) >= g.minRTTSamples {
+	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
 		g.minRTT = g.drainQuantile()
-		g.measuring, g.limit, g.nextUpdate = false, g.savedLimit, now.Add(g.updateInterval)
-		g.nextMeasurement = now.Add(g.minRTTInterval + time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
+		g.measuringMinRTT, g.limit, g.nextUpdate = false, g.savedLimit, now.Add(g.updateInterval)
+		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval + time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
 	}
-	g.advance(now)
+	g.runDueUpdates(now)
 }
 
 // maxSamples is the number of latency samples kept between two limit updates.
@@ -107,11 +107,11 @@ const maxSamples = 10_000
 
 // advance starts a minRTT measurement or updates the limit, if either is due at
 // now.
-func (g *gradientController) advance(now time.Time) {
+func (g *gradientController) runDueUpdates(now time.Time) {
 	switch {
-	case g.measuring:
-	case g.minRTTInterval > 0 && !now.Before(g.nextMeasurement):
-		g.startMeasurement(now)
+	case g.measuringMinRTT:
+	case g.minRTTInterval > 0 && !now.Before(g.nextMinRTTMeasurement):
+		g.startMinRTTMeasurement(now)
 	case !now.Before(g.nextUpdate):
 		g.nextUpdate = now.Add(g.updateInterval)
 		if len(g.latencies) > 0 {
@@ -136,18 +136,18 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	limit := g.limit * slope
 	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minLimit), g.maxLimit))
 	if limit == g.minLimit && g.limit == g.minLimit {
-		g.updatesAtMin++
+		g.updatesAtMinLimit++
 	} else {
-		g.updatesAtMin = 0
+		g.updatesAtMinLimit = 0
 	}
 	g.limit = limit
 	// The measured minRTT may be wrong.
-	if g.updatesAtMin >= maxUpdatesAtMin && g.minRTTInterval > 0 {
-		g.updatesAtMin = 0
-		g.startMeasurement(now)
+	if g.updatesAtMinLimit >= maxUpdatesAtMinLimit && g.minRTTInterval > 0 {
+		g.updatesAtMinLimit = 0
+		g.startMinRTTMeasurement(now)
 	}
 }
 
 // maxUpdatesAtMin is the number of consecutive updates that may leave the limit
 // at its minimum before minRTT is measured again.
-const maxUpdatesAtMin = 5
+const maxUpdatesAtMinLimit = 5

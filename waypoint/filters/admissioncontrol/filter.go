@@ -50,9 +50,9 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 // These defaults are the same as Envoy's.
 const (
-	defaultWindow         = 30 * time.Second
-	defaultThreshold      = 0.95
-	defaultMaxProbability = 0.8
+	defaultSamplingWindow          = 30 * time.Second
+	defaultSuccessThreshold        = 0.95
+	defaultMaxRejectionProbability = 0.8
 )
 
 // defaultGRPCSuccessCodes lists the gRPC status codes that count as successes
@@ -64,11 +64,11 @@ type httpFilter struct {
 	disabled bool
 	// httpSuccessRanges lists the HTTP statuses that count as successes. If it
 	// is empty, every status below 500 is a success.
-	httpSuccessRanges                     []*typev3.Int32Range
-	grpcSuccessCodes                      []uint32
-	aggression, threshold, maxProbability float64
-	rpsThreshold                          uint32 // below this rate, nothing is rejected
-	history                               slidingWindow
+	httpSuccessRanges                                     []*typev3.Int32Range
+	grpcSuccessCodes                                      []uint32
+	aggression, successThreshold, maxRejectionProbability float64
+	rpsThreshold                                          uint32 // below this rate, nothing is rejected
+	recentOutcomes                                        slidingWindow
 
 	rejected, succeeded, failed *metrics.Counter
 }
@@ -81,10 +81,10 @@ func compile(
 		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()),
 		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
-		aggression:        max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold,
-		maxProbability: defaultMaxProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
-		history: slidingWindow{
-			window: max(xdsvalue.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second),
+		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
+		maxRejectionProbability: defaultMaxRejectionProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
+		recentOutcomes: slidingWindow{
+			window: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second), time.Second),
 		},
 		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"),
 		failed: stats.EnvoyCounter(base + "rq_failure"),
@@ -93,12 +93,12 @@ func compile(
 		f.grpcSuccessCodes = defaultGRPCSuccessCodes
 	}
 	if p := c.GetSrThreshold(); p != nil {
-		if f.threshold = p.GetDefaultValue().GetValue() / 100; f.threshold < 0.01 { // as in Envoy
+		if f.successThreshold = p.GetDefaultValue().GetValue() / 100; f.successThreshold < 0.01 { // as in Envoy
 			return nil, fmt.Errorf("sr_threshold: must be at least 1%%")
 		}
 	}
 	if p := c.GetMaxRejectionProbability(); p != nil {
-		f.maxProbability = p.GetDefaultValue().GetValue() / 100
+		f.maxRejectionProbability = p.GetDefaultValue().GetValue() / 100
 	}
 	return f, nil
 }
@@ -107,7 +107,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.disabled {
 		return filter.Continue
 	}
-	if p := f.rejectionProbability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
+	if p := f.rejectionProbability(f.recentOutcomes.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejected.Inc()
 		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control",
 			Cause: failures.Dropped,
@@ -125,11 +125,11 @@ func (f *httpFilter) rejectionProbability(requests, successes float64, seconds f
 	if requests == 0 || f.rpsThreshold > 0 && requests/max(seconds, 1) < float64(f.rpsThreshold) {
 		return 0
 	}
-	p := (requests - successes/f.threshold) / (requests + 1)
+	p := (requests - successes/f.successThreshold) / (requests + 1)
 	if p <= 0 {
 		return 0
 	}
-	return min(math.Pow(p, 1/f.aggression), f.maxProbability)
+	return min(math.Pow(p, 1/f.aggression), f.maxRejectionProbability)
 }
 
 // Finish records the outcome of a request that the filter admitted. It ignores
@@ -145,7 +145,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		return
 	}
 	success := f.isSuccess(r)
-	f.history.add(time.Now(), success)
+	f.recentOutcomes.add(time.Now(), success)
 	if success {
 		f.succeeded.Inc()
 	} else {

@@ -50,19 +50,19 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 // settings holds the compiled configuration of the filter or of a route. A nil
 // field in a route's settings leaves the filter's value in effect.
-type settings struct {
+type authSettings struct {
 	// clients maps the SHA-256 hash of each API key to the client's name.
 	// Hashing prevents the lookup time from revealing anything about the keys.
-	clients        map[[sha256.Size]byte]string
-	keySources     []*keyv3.KeySource
-	forwarding     *keyv3.Forwarding
-	allowedClients []string // if empty, the route allows all clients
+	clientsByKeyHash map[[sha256.Size]byte]string
+	keySources       []*keyv3.KeySource
+	forwarding       *keyv3.Forwarding
+	allowedClients   []string // if empty, the route allows all clients
 }
 
 func compile(
 	credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding,
-) (*settings, error) {
-	s := &settings{keySources: keySources, forwarding: forward}
+) (*authSettings, error) {
+	s := &authSettings{keySources: keySources, forwarding: forward}
 	for i, p := range s.keySources {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
 			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
@@ -72,29 +72,29 @@ func compile(
 		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
 	}
 	for _, k := range credentials {
-		if s.clients == nil {
-			s.clients = map[[sha256.Size]byte]string{}
+		if s.clientsByKeyHash == nil {
+			s.clientsByKeyHash = map[[sha256.Size]byte]string{}
 		}
 		sum := sha256.Sum256([]byte(k.GetKey()))
-		if _, duplicate := s.clients[sum]; duplicate {
+		if _, duplicate := s.clientsByKeyHash[sum]; duplicate {
 			return s, errors.New("credentials: duplicate key")
 		}
-		s.clients[sum] = k.GetClient()
+		s.clientsByKeyHash[sum] = k.GetClient()
 	}
 	return s, nil
 }
 
 type httpFilter struct {
 	filter.Named
-	settings                         *settings
+	settings                         *authSettings
 	allowed, unauthorized, forbidden *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
-	if routeSettings, ok := x.PerRoute(f.Name()).(*settings); ok {
-		if s.allowedClients = routeSettings.allowedClients; routeSettings.clients != nil {
-			s.clients = routeSettings.clients
+	if routeSettings, ok := x.PerRoute(f.Name()).(*authSettings); ok {
+		if s.allowedClients = routeSettings.allowedClients; routeSettings.clientsByKeyHash != nil {
+			s.clientsByKeyHash = routeSettings.clientsByKeyHash
 		}
 		if routeSettings.keySources != nil {
 			s.keySources = routeSettings.keySources
@@ -105,11 +105,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	for i := 0; i < len(s.keySources) && key == ""; i++ {
 		key = extractKey(x.Request, s.keySources[i])
 	}
-	client, known := s.clients[sha256.Sum256([]byte(key))]
+	client, known := s.clientsByKeyHash[sha256.Sum256([]byte(key))]
 	switch {
 	case len(s.keySources) == 0:
 		return f.deny(x, "missing_key_sources")
-	case len(s.clients) == 0:
+	case len(s.clientsByKeyHash) == 0:
 		return f.deny(x, "missing_credentials")
 	case key == "":
 		return f.deny(x, "missing_api_key")

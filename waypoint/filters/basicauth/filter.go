@@ -60,8 +60,8 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 // A userList holds the credentials of the users that may authenticate.
 type userList struct {
-	hashes map[string]string // base64 SHA-1 of each user's password
-	realm  string            // if empty, the request URL is used
+	passwordHashes map[string]string // base64 SHA-1 of each user's password
+	realm          string            // if empty, the request URL is used
 }
 
 // parseUserList parses a user list in the format that htpasswd -s writes.
@@ -105,7 +105,7 @@ type httpFilter struct {
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	list := f.users
 	if routeUsers, ok := x.PerRoute(f.Name()).(*userList); ok {
-		list = &userList{routeUsers.hashes, cmp.Or(routeUsers.realm, f.users.realm)}
+		list = &userList{routeUsers.passwordHashes, cmp.Or(routeUsers.realm, f.users.realm)}
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
 	// value that was not checked.
@@ -140,7 +140,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 func (u *userList) verifyPassword(name, password string) bool {
 	sum := sha1.Sum([]byte(password)) // required by the htpasswd format
-	want, ok := u.hashes[name]
+	want, ok := u.passwordHashes[name]
 	return subtle.ConstantTimeCompare([]byte(base64.StdEncoding.EncodeToString(sum[:])), []byte(want)) == 1 && ok
 }
 

@@ -91,7 +91,7 @@ type Dependencies struct {
 	// output of scripts.
 	Clusters *cluster.Manager
 	Node     string
-	Services *callout.OutageTracker
+	Outages  *callout.OutageTracker
 	Log      *slog.Logger
 	// Budget limits the memory that filters hold. See [deps.Deps].
 	Budget *h2.Budget
@@ -116,7 +116,7 @@ func Registry(d Dependencies) filter.Registry {
 	policy := rbac.Options{Stats: d.Stats, AuditWriter: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
 	deps := deps.Deps{
 		Stats: d.Stats, Routes: route.Options{Format: d.Format, NodeCluster: d.Node}, Clusters: d.Clusters,
-		Services:  d.Services,
+		Outages:   d.Outages,
 		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
 	}
 	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}

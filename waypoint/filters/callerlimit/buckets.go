@@ -13,9 +13,9 @@ const (
 )
 
 // A rate describes a token bucket.
-type rate struct {
-	interval time.Duration // between two tokens
-	burst    int64
+type bucketRate struct {
+	tokenInterval time.Duration // between two tokens
+	burst         int64
 }
 
 // A bucketKey identifies a bucket by hashes, so its size does not depend on the
@@ -24,13 +24,13 @@ type bucketKey struct {
 	id uint64
 	// owner identifies the client and the Service of the request. It is also
 	// the ID of that client's overflow bucket.
-	owner uint64
+	ownerHash uint64
 }
 
 // A bucket is stored as the time at which it will be full again.
 type bucket struct {
-	fullAt time.Duration
-	owner  uint64 // of the request that created it
+	fullAt    time.Duration
+	ownerHash uint64 // of the request that created it
 }
 
 // A bucketTable holds the buckets of one limit. The zero value is empty. It is
@@ -47,40 +47,40 @@ type bucketTable struct {
 	// that find no free slot share the spare bucket.
 	spareFullAt time.Duration
 
-	lastSweep time.Duration
-	sweepSize int // the number of buckets at which the next sweep is worthwhile
+	lastSweep      time.Duration
+	sweepThreshold int // the number of buckets at which the next sweep is worthwhile
 }
 
 // spareKey selects the table's spare bucket.
-var spareKey = bucketKey{}
+var spareBucketKey = bucketKey{}
 
 // check returns the bucket that a request with the given key uses, and how long
 // it is until that bucket has a token. It takes no token.
-func (t *bucketTable) check(key bucketKey, r rate, now time.Duration) (bucketKey, time.Duration) {
+func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.id]
 	if !ok {
 		key = t.assignBucket(key, now)
 		b = t.buckets[key.id]
 	}
-	if key == spareKey {
+	if key == spareBucketKey {
 		b.fullAt = t.spareFullAt
 	}
-	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.interval, 0)
+	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
 
 // assignBucket chooses the bucket for a key that is not in the table. The
 // result is a new bucket, the client's overflow bucket or the spare bucket.
 func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
-	if (!t.hasRoom(key.owner) || len(t.buckets) >= t.sweepSize) && now-t.lastSweep >= sweepInterval {
+	if (!t.hasRoom(key.ownerHash) || len(t.buckets) >= t.sweepThreshold) && now-t.lastSweep >= sweepInterval {
 		t.sweep(now)
 	}
-	if t.hasRoom(key.owner) {
+	if t.hasRoom(key.ownerHash) {
 		return key
 	}
-	if _, ok := t.buckets[key.owner]; ok || len(t.buckets) < maxBuckets {
-		return bucketKey{id: key.owner, owner: key.owner}
+	if _, ok := t.buckets[key.ownerHash]; ok || len(t.buckets) < maxBuckets {
+		return bucketKey{id: key.ownerHash, ownerHash: key.ownerHash}
 	}
-	return spareKey
+	return spareBucketKey
 }
 
 func (t *bucketTable) hasRoom(owner uint64) bool {
@@ -94,17 +94,17 @@ func (t *bucketTable) sweep(now time.Duration) {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.countByOwner[b.owner]--; t.countByOwner[b.owner] == 0 {
-			delete(t.countByOwner, b.owner)
+		if t.countByOwner[b.ownerHash]--; t.countByOwner[b.ownerHash] == 0 {
+			delete(t.countByOwner, b.ownerHash)
 		}
 	}
-	t.lastSweep, t.sweepSize = now, 2*len(t.buckets)
+	t.lastSweep, t.sweepThreshold = now, 2*len(t.buckets)
 }
 
 // take removes a token from the bucket that check returned.
-func (t *bucketTable) take(key bucketKey, r rate, now time.Duration) {
-	if key == spareKey {
-		t.spareFullAt = max(t.spareFullAt, now) + r.interval
+func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
+	if key == spareBucketKey {
+		t.spareFullAt = max(t.spareFullAt, now) + r.tokenInterval
 		return
 	}
 	b, ok := t.buckets[key.id]
@@ -112,9 +112,9 @@ func (t *bucketTable) take(key bucketKey, r rate, now time.Duration) {
 		if t.buckets == nil {
 			t.buckets, t.countByOwner = map[uint64]bucket{}, map[uint64]int{}
 		}
-		b.owner = key.owner
-		t.countByOwner[key.owner]++
+		b.ownerHash = key.ownerHash
+		t.countByOwner[key.ownerHash]++
 	}
-	b.fullAt = max(b.fullAt, now) + r.interval
+	b.fullAt = max(b.fullAt, now) + r.tokenInterval
 	t.buckets[key.id] = b
 }

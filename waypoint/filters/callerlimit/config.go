@@ -20,10 +20,10 @@ const (
 	// buckets below 32 MiB.
 	maxLimits = 16
 	// minInterval keeps the rounding of a rate to nanoseconds below 0.1%.
-	minInterval = time.Microsecond
+	minTokenInterval = time.Microsecond
 	// maxRefill is the longest time that an empty bucket may take to fill. It
 	// keeps the arithmetic far from overflow.
-	maxRefill = 366 * 24 * time.Hour
+	maxRefillTime = 366 * 24 * time.Hour
 )
 
 // Config is the pluginConfig of the WasmPlugin.
@@ -52,18 +52,18 @@ type Limit struct {
 }
 
 // A limit is a compiled [Limit].
-type limit struct {
+type compiledLimit struct {
 	name, summary string
 	// definition is equal for limits that can share their buckets across a
 	// push.
-	definition string
-	rate       rate
-	groupBy    grouping
-	dryRun     bool
-	conditions authz.Chain // nil if the limit applies to all requests
+	definitionKey string
+	rate          bucketRate
+	groupBy       requestGrouping
+	dryRun        bool
+	conditions    authz.Chain // nil if the limit applies to all requests
 
-	table    *bucketTable
-	exceeded *atomic.Uint64
+	table         *bucketTable
+	exceededCount *atomic.Uint64
 }
 
 // Validate returns an error that names the first invalid field.
@@ -73,11 +73,11 @@ func (c Config) Validate() error {
 }
 
 // compile compiles the limits of a WasmPlugin in the given namespace.
-func (c Config) compile(namespace string) ([]*limit, error) {
+func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 	if len(c.Limits) == 0 || len(c.Limits) > maxLimits {
 		return nil, fmt.Errorf("limits: must have between 1 and %d entries, but has %d", maxLimits, len(c.Limits))
 	}
-	var limits []*limit
+	var limits []*compiledLimit
 	for i, spec := range c.Limits {
 		field := fmt.Sprintf("limits[%d]", i)
 		l, err := spec.compile(namespace)
@@ -85,7 +85,7 @@ func (c Config) compile(namespace string) ([]*limit, error) {
 			return nil, fmt.Errorf("%s.%w", field, err)
 		}
 		l.name, l.dryRun = cmp.Or(spec.Name, field), c.DryRun || spec.DryRun
-		if slices.ContainsFunc(limits, func(other *limit) bool { return other.name == l.name }) {
+		if slices.ContainsFunc(limits, func(other *compiledLimit) bool { return other.name == l.name }) {
 			return nil, fmt.Errorf("%s.name: %q is already the name of another limit", field, l.name)
 		}
 		limits = append(limits, l)
@@ -94,7 +94,7 @@ func (c Config) compile(namespace string) ([]*limit, error) {
 }
 
 // compile returns errors that begin with the name of a field.
-func (spec Limit) compile(namespace string) (*limit, error) {
+func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	count, period, err := parseRate(spec.Rate)
 	if err != nil {
 		return nil, fmt.Errorf("rate: %w", err)
@@ -104,16 +104,16 @@ func (spec Limit) compile(namespace string) (*limit, error) {
 		burst = *spec.Burst
 	}
 	switch {
-	case interval < float64(minInterval):
+	case interval < float64(minTokenInterval):
 		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.Rate)
 	case burst < 1 || burst != math.Trunc(burst):
 		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
-	case interval > float64(maxRefill):
+	case interval > float64(maxRefillTime):
 		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.Rate)
-	case burst*interval > float64(maxRefill):
+	case burst*interval > float64(maxRefillTime):
 		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.Rate)
 	}
-	l := &limit{rate: rate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
+	l := &compiledLimit{rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
 	if l.groupBy, err = parseGrouping(spec.Per); err != nil {
 		return nil, fmt.Errorf("per: %w", err)
 	}
@@ -124,7 +124,7 @@ func (spec Limit) compile(namespace string) (*limit, error) {
 		return nil, err
 	}
 	conditions, err := json.Marshal(spec.Match)
-	l.definition = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
+	l.definitionKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

@@ -32,34 +32,34 @@ const Name = "ratelimit"
 // kept while some configuration uses it, so it survives pushes. A Registry is
 // safe for concurrent use.
 type Registry struct {
-	events *eventlog.Log
-	start  time.Time
-	seed   maphash.Seed // random, so that a client cannot construct colliding keys
+	events   *eventlog.Log
+	start    time.Time
+	hashSeed maphash.Seed // random, so that a client cannot construct colliding keys
 
-	locks    filter.WeakCache[string, sync.Mutex]
-	tables   filter.WeakCache[tableKey, bucketTable]
-	counters filter.WeakCache[Series, atomic.Uint64]
+	pluginLocks  filter.WeakCache[string, sync.Mutex]
+	bucketTables filter.WeakCache[tableKey, bucketTable]
+	counters     filter.WeakCache[CounterKey, atomic.Uint64]
 }
 
 // A tableKey identifies the buckets of one limit across pushes.
 type tableKey struct {
 	plugin, definition string
-	occurrence         int // distinguishes a plugin's identical limits
+	duplicateIndex     int // distinguishes a plugin's identical limits
 }
 
 // A Series identifies the counter of one limit.
-type Series struct {
+type CounterKey struct {
 	Plugin, Limit string
 	DryRun        bool
 }
 
 // NewRegistry returns a registry that logs dry runs to events.
 func NewRegistry(events *eventlog.Log) *Registry {
-	return &Registry{events: events, start: time.Now(), seed: maphash.MakeSeed()}
+	return &Registry{events: events, start: time.Now(), hashSeed: maphash.MakeSeed()}
 }
 
 // Exceeded yields the number of requests that have exceeded each active limit.
-func (r *Registry) Exceeded(yield func(Series, uint64) bool) {
+func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
 	for series, n := range r.counters.All {
 		if !yield(series, n.Load()) {
 			return
@@ -73,12 +73,12 @@ func (r *Registry) Extension(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
-		l := &limiter{registry: r, plugin: plugin, limits: limits, mu: getOrCreate(&r.locks, plugin)}
+		l := &limiter{registry: r, plugin: plugin, limits: limits, mu: getOrCreate(&r.pluginLocks, plugin)}
 		seen := map[string]int{}
 		for _, limit := range limits {
-			limit.table = getOrCreate(&r.tables, tableKey{plugin, limit.definition, seen[limit.definition]})
-			limit.exceeded = getOrCreate(&r.counters, Series{plugin, limit.name, limit.dryRun})
-			seen[limit.definition]++
+			limit.table = getOrCreate(&r.bucketTables, tableKey{plugin, limit.definitionKey, seen[limit.definitionKey]})
+			limit.exceededCount = getOrCreate(&r.counters, CounterKey{plugin, limit.name, limit.dryRun})
+			seen[limit.definitionKey]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
@@ -93,17 +93,17 @@ func getOrCreate[K comparable, V any](s *filter.WeakCache[K, V], key K) *V {
 type limiter struct {
 	registry *Registry
 	plugin   string
-	limits   []*limit
+	limits   []*compiledLimit
 	// mu guards the tables of all versions of the plugin. One lock makes a
 	// request take a token from all of its limits or from none.
 	mu *sync.Mutex
 }
 
 // A charge is a request's claim on one limit.
-type charge struct {
-	limit *limit
-	key   bucketKey
-	wait  time.Duration // until the bucket has a token; zero if it has one now
+type tokenCharge struct {
+	limit          *compiledLimit
+	key            bucketKey
+	timeUntilToken time.Duration // until the bucket has a token; zero if it has one now
 }
 
 func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
@@ -111,25 +111,25 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share
 	// buckets.
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
-	owner := l.hash(service, x.Record.PeerPrincipal, "")
+	owner := l.hashBucketID(service, x.Record.PeerPrincipal, "")
 
-	var storage [maxLimits]charge
+	var storage [maxLimits]tokenCharge
 	charges := storage[:0]
 	for _, limit := range l.limits {
 		if limit.conditions != nil && !rbac.Allows(limit.conditions, x) {
 			continue
 		}
 		// A request without a value is limited by client.
-		key := bucketKey{id: owner, owner: owner}
+		key := bucketKey{id: owner, ownerHash: owner}
 		if scope, value, ok := limit.groupBy.bucketValue(r); ok {
-			key.id = l.hash(service, scope, value)
+			key.id = l.hashBucketID(service, scope, value)
 		}
-		charges = append(charges, charge{limit: limit, key: key})
+		charges = append(charges, tokenCharge{limit: limit, key: key})
 	}
 	longest := l.takeTokens(charges)
 	for _, c := range charges {
-		if c.wait > 0 && (longest == nil || !c.limit.dryRun) {
-			c.limit.exceeded.Add(1)
+		if c.timeUntilToken > 0 && (longest == nil || !c.limit.dryRun) {
+			c.limit.exceededCount.Add(1)
 			if c.limit.dryRun {
 				l.logDryRun(c.limit, r, service)
 			}
@@ -138,7 +138,7 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	if longest == nil {
 		return nil
 	}
-	seconds := (longest.wait + time.Second - 1) / time.Second
+	seconds := (longest.timeUntilToken + time.Second - 1) / time.Second
 	return &extend.Reply{
 		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
 		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
@@ -146,8 +146,8 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	}
 }
 
-func (l *limiter) hash(service, scope, value string) uint64 {
-	return maphash.Comparable(l.registry.seed, [3]string{service, scope, value})
+func (l *limiter) hashBucketID(service, scope, value string) uint64 {
+	return maphash.Comparable(l.registry.hashSeed, [3]string{service, scope, value})
 }
 
 // takeTokens sets the wait time of each charge. If an enforced limit has no
@@ -156,7 +156,7 @@ func (l *limiter) hash(service, scope, value string) uint64 {
 //
 // Dry-run limits behave among themselves as if they were enforced. If one of
 // them has no token, none of them is charged.
-func (l *limiter) takeTokens(charges []charge) (longest *charge) {
+func (l *limiter) takeTokens(charges []tokenCharge) (longest *tokenCharge) {
 	if len(charges) == 0 {
 		return nil
 	}
@@ -166,18 +166,18 @@ func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 	dryRunExceeded := false
 	for i := range charges {
 		c := &charges[i]
-		c.key, c.wait = c.limit.table.check(c.key, c.limit.rate, now)
+		c.key, c.timeUntilToken = c.limit.table.findBucketAndWait(c.key, c.limit.rate, now)
 		switch {
-		case c.wait == 0:
+		case c.timeUntilToken == 0:
 		case c.limit.dryRun:
 			dryRunExceeded = true
-		case longest == nil || c.wait > longest.wait:
+		case longest == nil || c.timeUntilToken > longest.timeUntilToken:
 			longest = c
 		}
 	}
 	for _, c := range charges {
 		if longest == nil && (!c.limit.dryRun || !dryRunExceeded) {
-			c.limit.table.take(c.key, c.limit.rate, now)
+			c.limit.table.takeToken(c.key, c.limit.rate, now)
 		}
 	}
 	return longest
@@ -185,14 +185,14 @@ func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 
 // describeRejection returns a message for the log and the admin UI that names
 // the exceeded limit and the caller.
-func (l *limiter) describeRejection(limit *limit, r *extend.Request) string {
+func (l *limiter) describeRejection(limit *compiledLimit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
 		limit.name, limit.summary, l.plugin)
 }
 
-func (l *limiter) logDryRun(limit *limit, r *extend.Request, service string) {
-	kind := eventlog.Kind{Cause: "rate limit dry run", Location: service, Route: l.plugin + " " + limit.name}
-	if example := l.registry.events.Count(kind); example != nil {
+func (l *limiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
+	kind := eventlog.EventKey{Cause: "rate limit dry run", Location: service, Route: l.plugin + " " + limit.name}
+	if example := l.registry.events.CountEvent(kind); example != nil {
 		example.SetExample(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
 	}
 }

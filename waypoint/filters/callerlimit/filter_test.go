@@ -45,9 +45,9 @@ func newRegistry() *Registry { return NewRegistry(eventlog.New(nil)) }
 
 // newRequest builds a request from words: POST, /PATH, as=NAMESPACE/ACCOUNT,
 // to=SERVICE, port=N, user=HEADER and jwt=ISSUER/SUBJECT.
-func newRequest(words string) *filter.Exchange {
+func newRequest(spec string) *filter.Exchange {
 	method, path, values := "GET", "/", map[string]string{"as": "web/front", "to": "cart", "port": "80"}
-	for word := range strings.FieldsSeq(words) {
+	for word := range strings.FieldsSeq(spec) {
 		if key, value, ok := strings.Cut(word, "="); ok {
 			values[key] = value
 		} else if word[0] == '/' {
@@ -75,8 +75,8 @@ func newRequest(words string) *filter.Exchange {
 
 // sendRequest runs the request that words describes through f. It returns "ok",
 // or the Retry-After header of the rejection.
-func sendRequest(f filter.HTTP, words string) string {
-	x := newRequest(words)
+func sendRequest(f filter.HTTP, spec string) string {
+	x := newRequest(spec)
 	if f.Request(x) == filter.Continue {
 		return "ok"
 	}
@@ -138,7 +138,7 @@ func TestLimits(t *testing.T) {
 					} else if text, ok := strings.CutPrefix(step, "wait "); ok {
 						d, _ := time.ParseDuration(text)
 						time.Sleep(d)
-					} else if words, want, _ := strings.Cut(step, "=> "); sendRequest(f, words) != want {
+					} else if spec, want, _ := strings.Cut(step, "=> "); sendRequest(f, spec) != want {
 						t.Fatalf("step %d (%s) has another result", i, step)
 					}
 				}
@@ -174,15 +174,15 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	for range 4 {
 		sendRequest(f, "")
 	}
-	want := map[Series]uint64{
+	want := map[CounterKey]uint64{
 		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1,
 		{"shop.limits", "limits[2]", false}: 0,
 	}
-	if got := maps.Collect(r.Exceeded); !maps.Equal(got, want) {
+	if got := maps.Collect(r.ExceededCounts); !maps.Equal(got, want) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
-	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 ||
-		!strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded the rate limit trial") {
+	if all := r.events.Summaries(); len(all) != 1 || all[0].Count != 2 ||
+		!strings.Contains(fmt.Sprint(all[0].LatestExample), "sa/front exceeded the rate limit trial") {
 		t.Errorf("got the events %+v", all)
 	}
 	runtime.KeepAlive(f)
@@ -290,10 +290,10 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 // slots, the remaining clients share the spare bucket.
 func TestFullTableUsesSpareBucket(t *testing.T) {
 	var buckets bucketTable
-	r, allowed := rate{interval: time.Hour, burst: 1}, 0
+	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0
 	for client := uint64(1); client <= 2*maxBuckets; client++ {
-		if key, wait := buckets.check(bucketKey{client, client}, r, 0); wait == 0 {
-			buckets.take(key, r, 0)
+		if key, wait := buckets.findBucketAndWait(bucketKey{client, client}, r, 0); wait == 0 {
+			buckets.takeToken(key, r, 0)
 			allowed++
 		}
 	}

@@ -40,7 +40,7 @@ func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Conte
 
 // WaitFor blocks until it receives from ready. It returns [ErrAborted] if the
 // request x is aborted first.
-func WaitFor(x *filter.Exchange, ready <-chan struct{}) error {
+func WaitUnlessAborted(x *filter.Exchange, ready <-chan struct{}) error {
 	return Call(x, 0, func(ctx context.Context) error {
 		select {
 		case <-ready:

@@ -88,7 +88,7 @@ func (v HeaderView) Get(name string, i int) (string, bool) {
 }
 
 // Joined returns all values of the named header, joined by commas.
-func (v HeaderView) Joined(name string) (string, bool) {
+func (v HeaderView) JoinedValues(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
 		return v.Fields.Joined(name)
@@ -100,21 +100,21 @@ func (v HeaderView) Joined(name string) (string, bool) {
 
 // A SetResult is the outcome of [HeaderView.Set]. As in Envoy, filters differ
 // in which outcomes they treat as errors.
-type SetResult uint8
+type SetHeaderResult uint8
 
 // The results of [HeaderView.Set]. The headers have changed only if the result
 // is HeaderSet.
 const (
-	HeaderSet           SetResult = iota
-	ProtectedHeader               // see IsFramingHeader
-	PseudoInTrailers              // trailers have no pseudo-headers
-	InvalidPseudoHeader           // see SetPseudoHeader
-	InvalidHeader                 // see IsValidHeader
+	HeaderSet           SetHeaderResult = iota
+	ProtectedHeader                     // see IsFramingHeader
+	PseudoInTrailers                    // trailers have no pseudo-headers
+	InvalidPseudoHeader                 // see SetPseudoHeader
+	InvalidHeader                       // see IsValidHeader
 )
 
 // Set replaces all values of the named header with value, or appends value if
 // add is true.
-func (v HeaderView) Set(name, value string, add bool) SetResult {
+func (v HeaderView) Set(name, value string, add bool) SetHeaderResult {
 	if name == "host" && v.Head != nil && v.Head.Method != "" {
 		name = ":authority"
 	}

@@ -17,7 +17,7 @@ func TestHeaderViewSet(t *testing.T) {
 	for _, c := range []struct {
 		of          func() HeaderView
 		name, value string
-		want        SetResult
+		want        SetHeaderResult
 	}{
 		{request, "x-a", "1", HeaderSet}, {trailers, "x-a", "1", HeaderSet}, {request, "x a", "1", InvalidHeader},
 		{request, "x-a", "1\r\nb: 2", InvalidHeader},
@@ -31,7 +31,7 @@ func TestHeaderViewSet(t *testing.T) {
 	} {
 		h := c.of()
 		got := h.Set(c.name, c.value, false)
-		if v, _ := h.Joined(c.name); got != c.want || (v == c.value) != (got == HeaderSet) {
+		if v, _ := h.JoinedValues(c.name); got != c.want || (v == c.value) != (got == HeaderSet) {
 			t.Errorf("%s: %q: outcome %d, want %d; it is %q", c.name, c.value, got, c.want, v)
 		}
 	}

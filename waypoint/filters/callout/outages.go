@@ -22,9 +22,9 @@ type OutageTracker struct {
 type serviceKey struct{ description, cluster string }
 
 type outage struct {
-	since, lastFailure time.Time
-	deniesRequests     bool
-	err                error
+	startedAt, lastFailure time.Time
+	deniesRequests         bool
+	err                    error
 }
 
 // outageExpiry is how long an outage is reported after the last failed call.
@@ -48,7 +48,7 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	}
 	o, known := t.outages[key]
 	if !known || now.Sub(o.lastFailure) > outageExpiry {
-		o.since = now
+		o.startedAt = now
 	}
 	o.lastFailure, o.deniesRequests, o.err = now, denied, err
 	if t.outages == nil {
@@ -72,7 +72,7 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 			Kind: problems.ServiceDown, Reason: key.description +
 				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
 			Affects: "cluster " + key.cluster,
-			Serves:  problems.ServesAll, Since: o.since,
+			Serves:  problems.ServesAll, Since: o.startedAt,
 			Hint: "Check that the service is running and that the configured port is correct.",
 		}
 		if o.deniesRequests {

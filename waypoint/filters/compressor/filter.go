@@ -64,7 +64,7 @@ type httpFilter struct {
 	codec       *codec
 	chooseFirst bool
 
-	request, response direction
+	request, response directionConfig
 	counters          negotiationCounters // for responses only
 
 	disableOnEtag, weakenEtag, removeAcceptEncoding, statusHeaderEnabled bool
@@ -74,13 +74,13 @@ type httpFilter struct {
 
 // A direction holds the compression settings and counters for either requests
 // or responses.
-type direction struct {
+type directionConfig struct {
 	enabled             bool
 	minLength           uint64
 	contentTypes        []string // in lowercase
 	contentTypeMatchers route.NameMatcher
 
-	compressed, notCompressed, tooSmall, uncompressedBytes, compressedBytes *metrics.Counter
+	compressed, notCompressed, tooSmallCount, uncompressedBytes, compressedBytes *metrics.Counter
 }
 
 // defaultMinLength is Envoy's default min_content_length, in bytes.
@@ -142,12 +142,12 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 
 func newDirection(
 	stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig,
-) (d direction, err error) {
-	d = direction{
-		enabled:   xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true),
+) (d directionConfig, err error) {
+	d = directionConfig{
+		enabled:   xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
 		minLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
 		compressed: stats.EnvoyCounter(base + "compressed"), notCompressed: stats.EnvoyCounter(base + "not_compressed"),
-		tooSmall:          stats.EnvoyCounter(base + "content_length_too_small"),
+		tooSmallCount:     stats.EnvoyCounter(base + "content_length_too_small"),
 		uncompressedBytes: stats.EnvoyCounter(base + "total_uncompressed_bytes"),
 		compressedBytes:   stats.EnvoyCounter(base + "total_compressed_bytes"),
 	}
@@ -167,7 +167,7 @@ func newDirection(
 	return d, err
 }
 
-func (d *direction) isLongEnough(h *header.Fields) bool {
+func (d *directionConfig) isLongEnough(h *header.Fields) bool {
 	length, ok := h.First(header.ContentLength)
 	if !ok {
 		return true // a body of unknown length may be long
@@ -175,11 +175,11 @@ func (d *direction) isLongEnough(h *header.Fields) bool {
 	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.minLength {
 		return true
 	}
-	d.tooSmall.Inc()
+	d.tooSmallCount.Inc()
 	return false
 }
 
-func (d *direction) allowsContentType(h *header.Fields) bool {
+func (d *directionConfig) allowsContentType(h *header.Fields) bool {
 	t, ok := h.First(header.ContentType)
 	if !ok {
 		return true
@@ -191,7 +191,7 @@ func (d *direction) allowsContentType(h *header.Fields) bool {
 
 // A perRoute is a compiled CompressorPerRoute. A nil field leaves the filter's
 // setting in effect.
-type perRoute struct {
+type routeConfig struct {
 	filter.NoteList
 	responseEnabled      *wrapperspb.BoolValue // whether to compress responses
 	removeAcceptEncoding *wrapperspb.BoolValue
@@ -199,7 +199,7 @@ type perRoute struct {
 }
 
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
-	r := &perRoute{}
+	r := &routeConfig{}
 	if c.GetDisabled() {
 		r.responseEnabled = wrapperspb.Bool(false)
 	}
@@ -228,12 +228,12 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 // compresses the request body if that is configured.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
-	m := participant{filter: f, codec: f.codec, responseEnabled: f.response.enabled}
+	m := negotiationParticipant{filter: f, codec: f.codec, responseEnabled: f.response.enabled}
 	remove := f.removeAcceptEncoding
-	if r, ok := x.PerRoute(f.Name()).(*perRoute); ok {
-		m.responseEnabled = xdsvalue.Or(r.responseEnabled, m.responseEnabled)
+	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+		m.responseEnabled = xdsvalue.ValueOr(r.responseEnabled, m.responseEnabled)
 		m.codec = cmp.Or(r.codec, m.codec)
-		remove = xdsvalue.Or(r.removeAcceptEncoding, remove)
+		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
 	}
 	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
 	if m.responseEnabled && remove {
@@ -251,7 +251,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // shouldCompressRequest reports whether the body of the request with headers r
 // should be compressed.
-func (d *direction) shouldCompressRequest(r *message.Head) bool {
+func (d *directionConfig) shouldCompressRequest(r *message.Head) bool {
 	tunnel := r.Upgrade != "" || r.Method == http.MethodConnect
 	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) &&
 		!hasHeader(&r.Fields, "content-encoding")
@@ -265,7 +265,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		return
 	}
 	h, d := &x.Response.Fields, &f.response
-	longEnough, reason := m.responseEnabled && d.isLongEnough(h), unreportedReason
+	longEnough, reason := m.responseEnabled && d.isLongEnough(h), unreportedSkipReason
 	if longEnough {
 		reason = f.skipReason(x.Response)
 	} else if m.responseEnabled {
@@ -286,14 +286,14 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	} else {
 		d.notCompressed.Inc()
 	}
-	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unreportedReason {
+	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unreportedSkipReason {
 		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
 	}
 }
 
 // unreportedReason represents any reason for skipping compression that
 // x-envoy-compression-status has no value for.
-const unreportedReason = "-"
+const unreportedSkipReason = "-"
 
 // skipReason returns the reason why a sufficiently long response must not be
 // compressed, regardless of the client's Accept-Encoding. It returns "" if the
@@ -302,16 +302,16 @@ func (f *httpFilter) skipReason(response *message.Head) string {
 	h := &response.Fields
 	switch {
 	case response.Upgrade != "":
-		return unreportedReason
+		return unreportedSkipReason
 	case !f.response.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
-		return unreportedReason
+		return unreportedSkipReason
 	case f.disableOnEtag && !f.weakenEtag && hasHeader(h, "etag"):
 		f.counters.skippedForETag.Inc()
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
-		return unreportedReason
+		return unreportedSkipReason
 	case slices.Contains(f.uncompressibleCodes, uint32(response.Status)):
 		// A status has three digits.
 		return "StatusCodeNotAllowed"

@@ -74,7 +74,7 @@ func TestPooledNegotiationIsReset(t *testing.T) {
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.Local(negotiationKey{}).(*negotiation)
+	c := x.Local(negotiationKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}

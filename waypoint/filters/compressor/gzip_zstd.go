@@ -52,20 +52,20 @@ func compileGzip(config proto.Message) (Settings, error) {
 // almost no memory. The output is only slightly larger than Envoy's, whose
 // window is 4 KiB.
 type gzipWriter struct {
-	out           io.Writer
-	flatePool     *sync.Pool // of *flate.Writer
-	deflater      *flate.Writer
-	headerWritten bool
-	checksum      uint32
-	size          uint32 // modulo 2³²
+	out              io.Writer
+	flatePool        *sync.Pool // of *flate.Writer
+	deflater         *flate.Writer
+	headerWritten    bool
+	checksum         uint32
+	uncompressedSize uint32 // modulo 2³²
 }
 
 func (g *gzipWriter) Reset(w io.Writer) {
-	g.release()
-	g.out, g.headerWritten, g.checksum, g.size = w, false, 0, 0
+	g.releaseDeflater()
+	g.out, g.headerWritten, g.checksum, g.uncompressedSize = w, false, 0, 0
 }
 
-func (g *gzipWriter) prepare() error {
+func (g *gzipWriter) acquireDeflater() error {
 	if g.deflater == nil {
 		g.deflater = g.flatePool.Get().(*flate.Writer)
 		g.deflater.Reset(g.out)
@@ -79,7 +79,7 @@ func (g *gzipWriter) prepare() error {
 	return err
 }
 
-func (g *gzipWriter) release() {
+func (g *gzipWriter) releaseDeflater() {
 	if g.deflater != nil {
 		g.flatePool.Put(g.deflater)
 		g.deflater = nil
@@ -90,32 +90,32 @@ func (g *gzipWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if err := g.prepare(); err != nil {
+	if err := g.acquireDeflater(); err != nil {
 		return 0, err
 	}
 	g.checksum = crc32.Update(g.checksum, crc32.IEEETable, p)
-	g.size += uint32(len(p)) // gzip stores the size modulo 2³²
+	g.uncompressedSize += uint32(len(p)) // gzip stores the size modulo 2³²
 	return g.deflater.Write(p)
 }
 
 func (g *gzipWriter) Flush() error {
-	if err := g.prepare(); err != nil {
+	if err := g.acquireDeflater(); err != nil {
 		return err
 	}
-	defer g.release()
+	defer g.releaseDeflater()
 	return g.deflater.Flush()
 }
 
 func (g *gzipWriter) Close() error {
-	if err := g.prepare(); err != nil {
+	if err := g.acquireDeflater(); err != nil {
 		return err
 	}
-	defer g.release()
+	defer g.releaseDeflater()
 	if err := g.deflater.Close(); err != nil {
 		return err
 	}
 	end := binary.LittleEndian.AppendUint32(nil, g.checksum)
-	_, err := g.out.Write(binary.LittleEndian.AppendUint32(end, g.size))
+	_, err := g.out.Write(binary.LittleEndian.AppendUint32(end, g.uncompressedSize))
 	return err
 }
 

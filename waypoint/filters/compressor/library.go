@@ -25,12 +25,12 @@ type Library struct {
 	// it ignores in [Settings.Notes].
 	Compile func(config proto.Message) (Settings, error)
 	// Open is used by the decompressor filter. It may be nil.
-	Open Opener
+	Open DecoderOpener
 }
 
 // An Opener returns a reader that decompresses r, which is not empty. It calls
 // reserve with the memory that the reader needs, and fails if reserve does.
-type Opener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
+type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // Settings is the compiled configuration of a [Library].
 type Settings struct {
@@ -58,7 +58,7 @@ type Writer interface {
 // A codec is a configured compression library with its pool of encoders.
 type codec struct {
 	encoding, statName string
-	memory             int
+	encoderMemoryBytes int
 	notes              []string
 	encoderPool        sync.Pool // of *encoder
 }
@@ -87,7 +87,7 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	k := &codec{encoding: l.Encoding, statName: l.StatName, memory: s.Memory, notes: s.Notes}
+	k := &codec{encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.Memory, notes: s.Notes}
 	k.encoderPool.New = func() any {
 		e := &encoder{}
 		e.w = s.New(&e.out)
@@ -105,13 +105,13 @@ type encoder struct {
 
 // maxChunkSize is the memory, in bytes, that is reserved for an encoder's most
 // recent output.
-const maxChunkSize = 32 << 10
+const encoderOutputBytes = 32 << 10
 
 // startCompression passes the current message's body through a pooled encoder,
 // which [releaseNegotiation] returns to the pool. It returns false if the
 // memory budget has no room for an encoder.
-func (m *participant) startCompression(x *filter.Exchange, d *direction) bool {
-	if !x.Hold(maxChunkSize + m.codec.memory) {
+func (m *negotiationParticipant) startCompression(x *filter.Exchange, d *directionConfig) bool {
+	if !x.HoldMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
 		return false
 	}
 	e := m.codec.encoderPool.Get().(*encoder)
@@ -125,7 +125,7 @@ func (m *participant) startCompression(x *filter.Exchange, d *direction) bool {
 // A compressedBody is a [filter.BodyFilter] that compresses the body of a
 // message.
 type compressedBody struct {
-	*direction
+	*directionConfig
 	*encoder
 }
 

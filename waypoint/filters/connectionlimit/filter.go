@@ -34,10 +34,10 @@ import (
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
-			Named: name, maxConnections: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(),
-			disabled:  !callout.IsEnabled(c.GetRuntimeEnabled()),
-			limited:   stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
-			openConns: map[uint64]bool{},
+			Named: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
+			disabled:     !callout.IsEnabled(c.GetRuntimeEnabled()),
+			limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
+			openConns:    map[uint64]bool{},
 		}, nil
 	})
 }
@@ -45,9 +45,9 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 type networkFilter struct {
 	filter.Named
 	maxConnections uint64
-	delay          time.Duration
+	closeDelay     time.Duration
 	disabled       bool
-	limited        *metrics.Counter
+	limitedConns   *metrics.Counter
 
 	mu        sync.Mutex
 	openConns map[uint64]bool // keyed by connection ID
@@ -68,8 +68,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if !full {
 		return nil
 	}
-	f.limited.Inc()
-	return &filter.Denial{Details: "over_connection_limit", Delay: f.delay, Cause: failures.RateLimited,
+	f.limitedConns.Inc()
+	return &filter.Denial{Details: "over_connection_limit", Delay: f.closeDelay, Cause: failures.RateLimited,
 		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 

@@ -61,8 +61,8 @@ type policy struct {
 	allowPrivateNetwork        bool
 	// forwardUnmatched makes the filter forward preflight requests from
 	// disallowed origins upstream.
-	forwardUnmatched bool
-	enabled, shadow  callout.Fraction
+	forwardUnmatched       bool
+	enabled, shadowEnabled callout.Fraction
 }
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
@@ -72,9 +72,9 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 		allowCredentials:    c.GetAllowCredentials().GetValue(),
 		allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
 		// Envoy's default.
-		forwardUnmatched: xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true),
+		forwardUnmatched: xdsvalue.ValueOr(c.GetForwardNotMatchingPreflights(), true),
 	}
-	p.enabled, p.shadow = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests),
+	p.enabled, p.shadowEnabled = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests),
 		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
 	var err error
 	if p.origins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -119,7 +119,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	enabled := p.enabled.SampleWith(f.randN)
-	if !enabled && !p.shadow.SampleWith(f.randN) {
+	if !enabled && !p.shadowEnabled.SampleWith(f.randN) {
 		return filter.Continue
 	}
 	o, _ := x.Request.Get("origin")

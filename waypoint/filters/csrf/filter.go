@@ -43,14 +43,14 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 }
 
 type policy struct {
-	enabled, shadow   callout.Fraction
-	additionalOrigins route.NameMatcher // other hosts that may send requests
+	enabled, shadowEnabled callout.Fraction
+	additionalOrigins      route.NameMatcher // other hosts that may send requests
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		shadow:  callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
+		enabled:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		shadowEnabled: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
 	}
 	var err error
 	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -63,8 +63,8 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 
 type httpFilter struct {
 	filter.Named
-	policy                        *policy
-	missingOrigin, invalid, valid *metrics.Counter
+	policy                                        *policy
+	missingOrigin, invalidRequests, validRequests *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -75,7 +75,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	p := filter.PerRouteOr(x, f.Name(), f.policy)
 	enforced := p.enabled.Sample()
-	if !enforced && !p.shadow.Sample() {
+	if !enforced && !p.shadowEnabled.Sample() {
 		return filter.Continue
 	}
 	source, present := x.Request.Get("origin")
@@ -86,10 +86,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case from == "":
 		f.missingOrigin.Inc()
 	case from == hostFromURL(x.Request.Scheme+"://"+x.Request.Authority), p.additionalOrigins.Match(from):
-		f.valid.Inc()
+		f.validRequests.Inc()
 		return filter.Continue
 	default:
-		f.invalid.Inc()
+		f.invalidRequests.Inc()
 	}
 	if !enforced {
 		return filter.Continue

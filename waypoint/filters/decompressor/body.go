@@ -24,14 +24,14 @@ var errNoMemory = errors.New("not enough memory to decompress the body")
 // A countingReader counts the compressed bytes read from a body and records the
 // body's read error.
 type countingReader struct {
-	source filter.BodySource
-	bytes  uint64
-	err    error // never io.EOF
+	source    filter.BodySource
+	bytesRead uint64
+	err       error // never io.EOF
 }
 
 func (in *countingReader) Read(p []byte) (int, error) {
 	n, err := in.source.Read(p)
-	in.bytes += uint64(n) // Never negative.
+	in.bytesRead += uint64(n) // Never negative.
 	if err != nil && err != io.EOF {
 		in.err = err
 	}
@@ -42,7 +42,7 @@ func (in *countingReader) Read(p []byte) (int, error) {
 // [filter.BodySource].
 type decompressedBody struct {
 	filter      *httpFilter
-	direction   *direction
+	direction   *directionConfig
 	input       countingReader
 	decoder     io.Reader // nil until the first Read
 	outputBytes uint64
@@ -50,24 +50,24 @@ type decompressedBody struct {
 	trailers    header.Fields
 
 	// mu guards the reservation, because the request can end during a Read.
-	mu       sync.Mutex
-	reserved int64
-	released bool
+	mu             sync.Mutex
+	reservedBytes  int64
+	memoryReleased bool
 }
 
 func (b *decompressedBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
-	before := b.input.bytes
+	before := b.input.bytesRead
 	n, err := b.decode(p)
 	b.outputBytes += uint64(n) // Never negative.
-	b.direction.compressedBytes.Add(b.input.bytes - before)
+	b.direction.compressedBytes.Add(b.input.bytesRead - before)
 	b.direction.uncompressedBytes.Add(uint64(n)) // Never negative.
 	switch lib := &b.filter.library; {
 	case b.input.err != nil:
 		n, b.err = 0, b.input.err
-	case b.outputBytes > lib.maxRatio*b.input.bytes+lib.chunkSize:
+	case b.outputBytes > lib.maxRatio*b.input.bytesRead+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
 			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded",
 			Cause:  failures.FilterFailed,
@@ -90,21 +90,21 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		}
 	}
 	b.decoder = nil
-	b.release()
+	b.releaseMemory()
 	return n, b.err
 }
 
 // decode reads from the decoder, which it creates when the first byte arrives.
 func (b *decompressedBody) decode(p []byte) (int, error) {
 	if b.decoder == nil {
-		if err := b.reserve(inputBufferSize); err != nil {
+		if err := b.reserveMemory(inputBufferSize); err != nil {
 			return 0, err
 		}
 		r := bufio.NewReaderSize(&b.input, inputBufferSize)
 		if _, err := r.Peek(1); err != nil {
 			return 0, err // An empty body stays empty.
 		}
-		decoder, err := b.filter.library.open(r, b.reserve)
+		decoder, err := b.filter.library.open(r, b.reserveMemory)
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
@@ -120,26 +120,26 @@ func (b *decompressedBody) addTrailers() {
 	if received := b.input.source.Trailer(); received != nil {
 		b.trailers = received.Clone()
 	}
-	b.trailers.SetName(b.filter.trailerPrefix+"-compressed-bytes", strconv.FormatUint(b.input.bytes, 10))
+	b.trailers.SetName(b.filter.trailerPrefix+"-compressed-bytes", strconv.FormatUint(b.input.bytesRead, 10))
 	b.trailers.SetName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
 // reserve charges memory to the budget until release is called.
-func (b *decompressedBody) reserve(bytes int) error {
+func (b *decompressedBody) reserveMemory(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.released || !b.filter.budget.Hold(int64(bytes)) {
+	if b.memoryReleased || !b.filter.budget.Hold(int64(bytes)) {
 		return errNoMemory
 	}
-	b.reserved += int64(bytes)
+	b.reservedBytes += int64(bytes)
 	return nil
 }
 
-func (b *decompressedBody) release() {
+func (b *decompressedBody) releaseMemory() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.filter.budget.Release(b.reserved)
-	b.reserved, b.released = 0, true
+	b.filter.budget.Release(b.reservedBytes)
+	b.reservedBytes, b.memoryReleased = 0, true
 }
 
 // Buffered always reports zero bytes, because only decoding can determine

@@ -42,15 +42,15 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.NewStatsCompil
 
 type httpFilter struct {
 	filter.Named
-	library           library
+	library           decoderLibrary
 	budget            *h2.Budget
-	request, response direction
-	advertise         bool   // add the coding to the request's Accept-Encoding
+	request, response directionConfig
+	advertiseEncoding bool   // add the coding to the request's Accept-Encoding
 	trailerPrefix     string // of the trailers with the byte counts
 }
 
 // direction holds the settings and counters for requests or for responses.
-type direction struct {
+type directionConfig struct {
 	enabled, ignoreNoTransform bool
 
 	decompressed, notDecompressed, compressedBytes, uncompressedBytes *metrics.Counter
@@ -72,13 +72,13 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	if !header.ValidToken(f.trailerPrefix) {
 		return nil, fmt.Errorf("decompressor_library: name %q cannot be part of a trailer name", libraryName)
 	}
-	f.advertise = f.response.enabled && xdsvalue.Or(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
+	f.advertiseEncoding = f.response.enabled && xdsvalue.ValueOr(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
 	return f, nil
 }
 
-func (o Options) newDirection(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) direction {
-	return direction{
-		enabled:           xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true),
+func (o Options) newDirection(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) directionConfig {
+	return directionConfig{
+		enabled:           xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
 		ignoreNoTransform: c.GetIgnoreNoTransformHeader(),
 		decompressed:      o.Stats.EnvoyCounter(stats + "decompressed"),
 		notDecompressed:   o.Stats.EnvoyCounter(stats + "not_decompressed"),
@@ -90,7 +90,7 @@ func (o Options) newDirection(stats string, c *decompressorv3.Decompressor_Commo
 // Request implements [filter.HTTP].
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	fields := &x.Request.Fields
-	if f.advertise {
+	if f.advertiseEncoding {
 		// As in Envoy, the coding replaces an entry for it that has a q-value.
 		accepted := slices.DeleteFunc(headerTokens(fields, "accept-encoding"), func(t string) bool {
 			coding, _, _ := strings.Cut(t, ";")
@@ -107,7 +107,7 @@ func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.
 
 // decompress replaces the body of the current message, whose headers are
 // fields, if the filter applies to it.
-func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *direction) {
+func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *directionConfig) {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return
 	}
@@ -129,7 +129,7 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 		fields.DelName("content-encoding")
 	}
 	b := &decompressedBody{filter: f, direction: d, input: countingReader{source: source}}
-	x.OnEnd(b.release)
+	x.OnEnd(b.releaseMemory)
 	x.SetBodySource(b)
 }
 

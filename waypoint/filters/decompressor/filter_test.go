@@ -26,13 +26,13 @@ import (
 	decompressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/decompressor/v3"
 )
 
-type coding struct {
+type testEncoding struct {
 	name, configType string
-	writer           func(io.Writer) compressor.Writer
+	newWriter        func(io.Writer) compressor.Writer
 }
 
-func codings() []coding {
-	return []coding{
+func testEncodings() []testEncoding {
+	return []testEncoding{
 		{"gzip", "gzip.decompressor.v3.Gzip", func(w io.Writer) compressor.Writer { return gzip.NewWriter(w) }},
 		{
 			"br", "brotli.decompressor.v3.Brotli",
@@ -45,15 +45,15 @@ func codings() []coding {
 	}
 }
 
-func (c coding) compress(text string) []byte {
+func (c testEncoding) compress(text string) []byte {
 	var b bytes.Buffer
-	w := c.writer(&b)
+	w := c.newWriter(&b)
 	_, _ = io.WriteString(w, text)
 	_ = w.Close()
 	return b.Bytes()
 }
 
-func (c coding) buildFilter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
+func (c testEncoding) buildFilter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
 	t.Helper()
 	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
 		`{"decompressor_library": {"name": "lib", "typed_config":
@@ -72,7 +72,7 @@ func (readerSource) Close()                  {}
 
 // startRequest passes a request through the filter and returns its decompressed
 // body.
-func (c coding) startRequest(
+func (c testEncoding) startRequest(
 	t *testing.T, budget *h2.Budget, compressed io.Reader,
 ) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
@@ -89,7 +89,7 @@ func TestDecompressBody(t *testing.T) {
 	for random := rand.New(rand.NewPCG(1, 2)); long.Len() < 300<<10; {
 		fmt.Fprintln(&long, "line", random.IntN(1e6))
 	}
-	for _, c := range codings() {
+	for _, c := range testEncodings() {
 		valid := c.compress(long.String())
 		for _, tt := range []struct {
 			name   string
@@ -117,10 +117,10 @@ func TestDecompressBody(t *testing.T) {
 				}
 				decompressed, _ := c.startRequest(t, budget, bytes.NewReader(tt.input))
 				got, err := io.ReadAll(decompressed)
-				if budget.Held() != 0 {
-					t.Errorf("%d bytes are still reserved", budget.Held())
+				if budget.HeldBytes() != 0 {
+					t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 				}
-				if limit := defaultRatio*len(tt.input) + defaultChunkSize; len(got) > limit {
+				if limit := defaultMaxInflateRatio*len(tt.input) + defaultChunkSize; len(got) > limit {
 					t.Errorf("got %d bytes, want at most %d", len(got), limit)
 				}
 				if tt.status != 0 {
@@ -144,9 +144,9 @@ func TestDecompressBody(t *testing.T) {
 // TestStreaming verifies that a flushed event is readable before more input
 // arrives, and that the decoder's memory stays reserved until the request ends.
 func TestStreaming(t *testing.T) {
-	for _, c := range codings() {
+	for _, c := range testEncodings() {
 		var compressed bytes.Buffer
-		w := c.writer(&compressed)
+		w := c.newWriter(&compressed)
 		_, _ = io.WriteString(w, "event")
 		_ = w.Flush()
 		budget, errWait := h2.NewBudget(1<<30), errors.New("read beyond the first event")
@@ -155,11 +155,11 @@ func TestStreaming(t *testing.T) {
 		if n, err := decompressed.Read(p); string(p[:n]) != "event" || err != nil {
 			t.Errorf("%s: Read = %q, %v", c.name, p[:n], err)
 		}
-		if budget.Held() == 0 {
+		if budget.HeldBytes() == 0 {
 			t.Errorf("%s: no memory is reserved", c.name)
 		}
-		if callbacks.End(); budget.Held() != 0 {
-			t.Errorf("%s: %d bytes are still reserved", c.name, budget.Held())
+		if callbacks.EndRequest(); budget.HeldBytes() != 0 {
+			t.Errorf("%s: %d bytes are still reserved", c.name, budget.HeldBytes())
 		}
 		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {
 			t.Errorf("%s: got %v, want the error of the source", c.name, err)
@@ -190,7 +190,7 @@ func TestRequestHeaders(t *testing.T) {
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
 		filtertest.CallbacksOf(x).Body = []byte("12345")
-		codings()[0].buildFilter(t, nil, c.settings).Request(x)
+		testEncodings()[0].buildFilter(t, nil, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" +
 			value("accept-encoding"); got != c.want {

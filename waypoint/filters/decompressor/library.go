@@ -21,7 +21,7 @@ import (
 const (
 	// defaultRatio is Envoy's default max_inflate_ratio for gzip, and its fixed
 	// limit for the other libraries.
-	defaultRatio = 100
+	defaultMaxInflateRatio = 100
 	// defaultChunkSize is Envoy's default chunk_size.
 	defaultChunkSize = 4096
 	// gzipMemory covers the 32 KiB window and the Huffman tables.
@@ -29,48 +29,48 @@ const (
 	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
 	maxZstdWindow = 8 << 20
 	// zstdBuffers covers the block buffers and tables of a zstd decoder.
-	zstdBuffers = 1 << 20
+	zstdBufferBytes = 1 << 20
 )
 
 // A library decodes one content coding.
-type library struct {
+type decoderLibrary struct {
 	encoding, statName string
-	open               compressor.Opener
+	open               compressor.DecoderOpener
 	// The output may be at most maxRatio times the input plus chunkSize bytes.
 	// Envoy checks the ratio once per chunk, so it never limits a small body.
 	maxRatio, chunkSize uint64
 }
 
 // compileLibrary compiles the configuration of a decompressor library.
-func (o Options) compileLibrary(config *anypb.Any) (library, error) {
+func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 	m, err := config.UnmarshalNew()
 	if err != nil {
-		return library{}, fmt.Errorf("%s is not supported", config.MessageName())
+		return decoderLibrary{}, fmt.Errorf("%s is not supported", config.MessageName())
 	}
 	switch c := m.(type) {
 	case *gzipv3.Gzip:
-		return library{
+		return decoderLibrary{
 			encoding: "gzip", statName: "gzip", open: openGzip,
-			maxRatio:  uint64(xdsvalue.Or(c.GetMaxInflateRatio(), defaultRatio)),
-			chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+			maxRatio:  uint64(xdsvalue.ValueOr(c.GetMaxInflateRatio(), defaultMaxInflateRatio)),
+			chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *zstdv3.Zstd:
-		return library{
+		return decoderLibrary{
 			encoding: "zstd", statName: "zstd", open: openZstd,
-			maxRatio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+			maxRatio: defaultMaxInflateRatio, chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *brotliv3.Brotli:
 		for _, l := range o.Libraries {
 			if l.Encoding == "br" && l.Open != nil {
-				return library{
+				return decoderLibrary{
 					encoding: l.Encoding, statName: l.StatName, open: l.Open,
-					maxRatio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+					maxRatio: defaultMaxInflateRatio, chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 				}, c.Validate()
 			}
 		}
-		return library{}, errors.New("the Brotli library is not included in this binary")
+		return decoderLibrary{}, errors.New("the Brotli library is not included in this binary")
 	}
-	return library{}, fmt.Errorf("%s is not supported", config.MessageName())
+	return decoderLibrary{}, fmt.Errorf("%s is not supported", config.MessageName())
 }
 
 func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
@@ -103,9 +103,9 @@ func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 	if window > maxZstdWindow {
 		return nil, zstd.ErrWindowSizeExceeded
 	}
-	window = max(window, zstdBuffers)
+	window = max(window, zstdBufferBytes)
 	// The decoder keeps up to two windows.
-	if err := reserve(2*int(window) + zstdBuffers); err != nil {
+	if err := reserve(2*int(window) + zstdBufferBytes); err != nil {
 		return nil, err
 	}
 	// With a concurrency of 1, the decoder starts no goroutine and needs no

@@ -23,7 +23,7 @@ type Deps struct {
 	// Clusters provides connections to the external services that filters call.
 	// Services tracks when those services fail and recover, and may be nil.
 	Clusters *cluster.Manager
-	Services *callout.OutageTracker
+	Outages  *callout.OutageTracker
 	// Decisions and Denials record the decisions of authorization services.
 	// Both may be nil.
 	Decisions *metrics.Decisions

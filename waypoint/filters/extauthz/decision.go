@@ -27,7 +27,7 @@ const (
 // Request implements [filter.HTTP]. If the filter is enabled for the request,
 // it calls the authorization service and applies the decision.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	routeConfig, _ := x.PerRoute(f.Name()).(*perRoute)
+	routeConfig, _ := x.PerRoute(f.Name()).(*routeSettings)
 	if routeConfig != nil && routeConfig.disabled {
 		return filter.Continue
 	}
@@ -48,9 +48,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return f.authorize(x, routeConfig)
 }
 
-func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter.Action {
+func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.Action {
 	q := checkInput{service: f.service}
-	settings := f.body
+	settings := f.requestBodySettings
 	if routeConfig != nil {
 		q.service = cmp.Or(routeConfig.service, q.service)
 		if routeConfig.body != nil {
@@ -76,7 +76,7 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter
 			return x.Reply(reply)
 		}
 	}
-	q.extensions = f.contextExtensions(x, routeConfig)
+	q.contextExtensions = f.contextExtensions(x, routeConfig)
 	began := time.Now()
 	a, err := q.service.check(x, f, &q)
 	if errors.Is(err, callout.ErrAborted) {
@@ -91,14 +91,14 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter
 
 // contextExtensions returns the merged context_extensions for the request. The
 // more specific configuration takes precedence.
-func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *perRoute) map[string]string {
+func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSettings) map[string]string {
 	if routeConfig == nil {
 		return nil
 	}
 	out := map[string]string{}
 	for _, c := range route.FilterConfigs(x, f.Name()) {
-		if p, ok := c.(*perRoute); ok {
-			maps.Copy(out, p.extensions)
+		if p, ok := c.(*routeSettings); ok {
+			maps.Copy(out, p.contextExtensions)
 		}
 	}
 	return out
@@ -114,7 +114,7 @@ func (f *httpFilter) applyResult(
 		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
 	}
 	f.storeMetadata(x, a, elapsed)
-	if f.shadow && a.outcome != outcomeAllowed {
+	if f.shadowMode && a.outcome != outcomeAllowed {
 		return f.recordShadowResult(x, a, routeCluster)
 	}
 	switch a.outcome {
@@ -124,7 +124,7 @@ func (f *httpFilter) applyResult(
 		}
 		f.counters.inc("ok", routeCluster)
 		f.recordDecision(x, true, "allowed by the authorization service")
-		if f.shadow {
+		if f.shadowMode {
 			f.storeShadowDecision(x, shadowDecision{Result: "OK", Status: http.StatusOK})
 		}
 		if len(a.responseHeaders) > 0 {
@@ -140,7 +140,7 @@ func (f *httpFilter) applyResult(
 		if f.maxDeniedBodyBytes > 0 && len(body) > f.maxDeniedBodyBytes {
 			body = body[:f.maxDeniedBodyBytes]
 		}
-		status := statusOr(a.status, http.StatusForbidden)
+		status := validStatusOr(a.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
 		return x.Reply(filter.Reply{
 			Status: status, Body: body, Details: detailsDenied, Flag: telemetry.FlagUnauthorizedExternalService,
@@ -160,7 +160,7 @@ func (f *httpFilter) applyResult(
 		return f.rejectInvalidResponse(x, routeCluster, err.Error())
 	}
 	f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
-	return x.Reply(filter.Reply{Status: statusOr(a.status, f.errorStatus), Body: a.body, Details: detailsError,
+	return x.Reply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body, Details: detailsError,
 		Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
 		Cause: failures.AuthorizationService, Reason: a.errorReason})
 }
@@ -208,12 +208,12 @@ func deniedReason(status int) string {
 // recordDecision records the decision for the request in its telemetry record,
 // the metrics and the denial log. In shadow_mode, it is recorded as a dry run.
 func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
-	f.recordDecisionAs(x, allowed, f.shadow, reason)
+	f.recordDecisionAs(x, allowed, f.shadowMode, reason)
 }
 
 func (f *httpFilter) recordDecisionAs(x *filter.Exchange, allowed, dryRun bool, reason string) {
 	policy := f.matchedPolicy(&x.Metadata)
-	r := f.decisionFor(policy, allowed, dryRun)
+	r := f.cachedPolicyOutcome(policy, allowed, dryRun)
 	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
 		reason = ""
 	} else {

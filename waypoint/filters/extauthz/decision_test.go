@@ -252,7 +252,7 @@ func TestPerClusterCounters(t *testing.T) {
 		x := New("GET", "/")
 		CallbacksOf(x).Cluster = c.cluster
 		w.grpcFilter("grpc", c.config).Request(x)
-		if got := w.countersAtOne(); got != c.want {
+		if got := w.countersWithValueOne(); got != c.want {
 			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -260,7 +260,7 @@ func TestPerClusterCounters(t *testing.T) {
 
 // countersAtOne returns the names of the counters whose value is 1, separated
 // by spaces.
-func (w *testEnv) countersAtOne() string {
+func (w *testEnv) countersWithValueOne() string {
 	w.t.Helper()
 	var all strings.Builder
 	if err := w.stats.WriteText(&all, nil); err != nil {

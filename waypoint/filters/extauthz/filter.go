@@ -91,8 +91,8 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 type httpFilter struct {
 	*baseFilter
 	filter.NoteList
-	service authzService
-	body    bodySettings
+	service             authzService
+	requestBodySettings bodySettings
 
 	enabledFraction  callout.Fraction
 	denyAtDisable    bool
@@ -107,7 +107,7 @@ type httpFilter struct {
 	ignoreMetadata     bool // enable_dynamic_metadata_ingestion is false
 	maxDeniedBodyBytes int  // 0 means no limit
 
-	counters counters
+	counters filterCounters
 }
 
 func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) (*httpFilter, error) {
@@ -115,14 +115,14 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
-		body:              newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:   callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
-		denyAtDisable:     c.GetDenyAtDisable().GetDefaultValue().GetValue(),
-		errorStatus:       statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
-		addFailureHeader:  c.GetFailureModeAllowHeaderAdd(),
-		validateMutations: c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
+		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
+		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		denyAtDisable:       c.GetDenyAtDisable().GetDefaultValue().GetValue(),
+		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
+		addFailureHeader:    c.GetFailureModeAllowHeaderAdd(),
+		validateMutations:   c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
 		clearRouteHeaders:  lowercaseSet(c.GetClearRouteCacheHeaders()),
-		ignoreMetadata:     !xdsvalue.Or(c.GetEnableDynamicMetadataIngestion(), true),
+		ignoreMetadata:     !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
 		maxDeniedBodyBytes: int(c.GetMaxDeniedResponseBodyBytes()),
 		counters:           newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
@@ -144,19 +144,19 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 }
 
 // perRoute is a compiled ExtAuthzPerRoute.
-type perRoute struct {
+type routeSettings struct {
 	filter.NoteList
-	disabled    bool
-	extensions  map[string]string
-	disableBody bool
-	body        *bodySettings // nil selects the filter's settings
-	service     authzService  // nil selects the filter's service
+	disabled          bool
+	contextExtensions map[string]string
+	disableBody       bool
+	body              *bodySettings // nil selects the filter's settings
+	service           authzService  // nil selects the filter's service
 }
 
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	s := c.GetCheckSettings()
-	r := &perRoute{
-		disabled: c.GetDisabled(), extensions: s.GetContextExtensions(),
+	r := &routeSettings{
+		disabled: c.GetDisabled(), contextExtensions: s.GetContextExtensions(),
 		disableBody: s.GetDisableRequestBodyBuffering(),
 	}
 	if b := s.GetWithRequestBody(); b != nil {
@@ -197,7 +197,7 @@ func newService(
 
 // statusOr returns status if it is a valid final HTTP status, and fallback
 // otherwise.
-func statusOr(status, fallback int) int {
+func validStatusOr(status, fallback int) int {
 	if status < http.StatusOK || status > 599 {
 		return fallback
 	}
@@ -226,27 +226,27 @@ func wrapFieldError(field string, err error) error {
 
 // counters increments the filter's counters under Envoy's names, both for the
 // connection manager and for the cluster of the request's route.
-type counters struct {
-	stats        *metrics.Stats
-	base, prefix string
+type filterCounters struct {
+	stats                 *metrics.Stats
+	managerPrefix, prefix string
 	// disabled is looked up in advance, because it counts every request that no
 	// CUSTOM policy matches.
 	disabled *metrics.Counter
 }
 
-func newCounters(stats *metrics.Stats, base, prefix string) counters {
-	c := counters{stats: stats, base: base, prefix: "ext_authz."}
+func newCounters(stats *metrics.Stats, base, prefix string) filterCounters {
+	c := filterCounters{stats: stats, managerPrefix: base, prefix: "ext_authz."}
 	if prefix != "" {
 		c.prefix += prefix + "."
 	}
-	c.disabled = stats.EnvoyCounter(c.base + c.prefix + "disabled")
+	c.disabled = stats.EnvoyCounter(c.managerPrefix + c.prefix + "disabled")
 	return c
 }
 
 // inc increments the named counter. Unless cluster is "", it also increments
 // that cluster's counter.
-func (c *counters) inc(name, cluster string) {
-	c.stats.EnvoyCounter(c.base + c.prefix + name).Inc()
+func (c *filterCounters) inc(name, cluster string) {
+	c.stats.EnvoyCounter(c.managerPrefix + c.prefix + name).Inc()
 	if cluster != "" {
 		c.stats.Counter("cluster.{cluster_name}."+c.prefix+name, cluster).Inc()
 	}

@@ -40,13 +40,13 @@ type fakeAuthorizer struct {
 	mu           sync.Mutex
 	responseJSON string
 	requests     []*servicev3.CheckRequest
-	hang         chan struct{} // if non-nil, calls close it and hang
+	hangStarted  chan struct{} // if non-nil, calls close it and hang
 }
 
 func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	s.mu.Lock()
 	s.requests = append(s.requests, q)
-	response, hang := s.responseJSON, s.hang
+	response, hang := s.responseJSON, s.hangStarted
 	s.mu.Unlock()
 	if hang != nil {
 		close(hang)
@@ -321,7 +321,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	}
 	hang := make(chan struct{})
 	w.service.mu.Lock()
-	w.service.hang = hang
+	w.service.hangStarted = hang
 	w.service.mu.Unlock()
 	x = New("GET", "/")
 	CallbacksOf(x).Abort = hang

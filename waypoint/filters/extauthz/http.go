@@ -48,7 +48,7 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 		return nil, nil, errors.New("http_service.server_uri.cluster is empty")
 	}
 	s := &httpService{
-		cluster: uri.GetCluster(), timeout: xdsvalue.Duration(uri.GetTimeout(), defaultTimeout),
+		cluster: uri.GetCluster(), timeout: xdsvalue.DurationOr(uri.GetTimeout(), defaultTimeout),
 		pathPrefix: c.GetPathPrefix(), pathOverride: c.GetPathOverride(),
 	}
 	for _, p := range []string{s.pathPrefix, s.pathOverride} {
@@ -98,7 +98,7 @@ func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*
 	)
 	req := s.buildRequest(x, f, q)
 	err := callout.Call(x, s.timeout, func(ctx context.Context) (err error) {
-		head, body, err = rpc.Do(ctx, f.Clusters, s.cluster, req, q.body)
+		head, body, err = rpc.DoHTTP(ctx, f.Clusters, s.cluster, req, q.body)
 		return err
 	})
 	switch {
@@ -146,7 +146,7 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 		h.Fields.SetName(name, value)
 	})
 	if q.hasBody {
-		h.Fields.SetName(partialBodyHeader, strconv.FormatBool(q.partial))
+		h.Fields.SetName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
 	h.Fields.SetName("x-envoy-internal", "true") // this and the timeout header match Envoy

@@ -110,13 +110,13 @@ func (f *networkFilter) authorize(
 			reason += ": " + errText
 		}
 	}
-	r := f.decisionFor(policy, details == "", f.shadow)
+	r := f.cachedPolicyOutcome(policy, details == "", f.shadowMode)
 	if details == "" {
 		f.Denials.RecordConn(logConn, r, "")
 		return nil
 	}
 	f.Denials.RecordConn(logConn, r, r.Reason()+": "+reason)
-	if f.shadow {
+	if f.shadowMode {
 		return nil
 	}
 	f.incCounter("cx_closed")

@@ -75,9 +75,9 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
 			"a connection": func() { w.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
 		} {
-			w.deps.Services = &callout.OutageTracker{}
+			w.deps.Outages = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.Services.Problems(); len(p) != 1 || p[0].Affects != "cluster http" ||
+			if p := w.deps.Outages.Problems(); len(p) != 1 || p[0].Affects != "cluster http" ||
 				(p[0].Serves == problems.ServesAll) != open {
 				t.Errorf("%s%s: %+v", name, config, p)
 			}
@@ -140,7 +140,7 @@ func TestConnectionDenialReason(t *testing.T) {
 func TestConnectionCheckTimesOut(t *testing.T) {
 	w := newTestEnv(t)
 	w.service.mu.Lock()
-	w.service.hang = make(chan struct{})
+	w.service.hangStarted = make(chan struct{})
 	w.service.mu.Unlock()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
@@ -174,7 +174,7 @@ func TestCountersForUndeniedConnections(t *testing.T) {
 		for l, n := range w.deps.Decisions.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
-		if got := w.countersAtOne(); got != c.counted || decided != c.decided {
+		if got := w.countersWithValueOne(); got != c.counted || decided != c.decided {
 			t.Errorf("counted %q and %q, want %q and %q", got, decided, c.counted, c.decided)
 		}
 	}

@@ -51,7 +51,7 @@ func BenchmarkExtensions(b *testing.B) {
 					r.Response(x)
 					x.Response = nil
 				}
-				filtertest.CallbacksOf(x).End()
+				filtertest.CallbacksOf(x).EndRequest()
 			}
 		})
 	}

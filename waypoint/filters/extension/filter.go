@@ -39,9 +39,9 @@ import (
 // Retain keeps owner alive for as long as f is, so that a cache of weak
 // pointers can find f through owner. f must have been returned by [New] and
 // must not be in use yet.
-func Retain(f filter.HTTP, owner any) { f.(interface{ retain(any) }).retain(owner) }
+func RetainOwner(f filter.HTTP, owner any) { f.(interface{ retainOwner(any) }).retainOwner(owner) }
 
-func (p *baseFilter) retain(owner any) { p.owner = owner }
+func (p *baseFilter) retainOwner(owner any) { p.owner = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
@@ -181,28 +181,28 @@ func (h *responseHookFilter) Response(x *filter.Exchange) {
 }
 
 // headerView gives an extension access to the headers of a request or response.
-type headerView struct{ h *message.Head }
+type headerView struct{ head *message.Head }
 
 func (m headerView) Header(name string) string {
-	v, _ := m.h.Fields.Joined(strings.ToLower(name))
+	v, _ := m.head.Fields.Joined(strings.ToLower(name))
 	return v
 }
 
 func (m headerView) SetHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.h.Fields.SetName(name, value)
+		m.head.Fields.SetName(name, value)
 	}
 }
 
 func (m headerView) AddHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.h.Fields.Append(name, value)
+		m.head.Fields.Append(name, value)
 	}
 }
 
 func (m headerView) DelHeader(name string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, "") {
-		m.h.Fields.DelName(name)
+		m.head.Fields.DelName(name)
 	}
 }
 
@@ -210,21 +210,21 @@ func (m headerView) DelHeader(name string) {
 // [extend.Request].
 type exchangeView struct {
 	headerView
-	x *filter.Exchange
-	p *baseFilter
+	x               *filter.Exchange
+	extensionFilter *baseFilter
 }
 
 // Unwrap returns the proxy's own view of a request. It is intended for built-in
 // extensions.
 func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchangeView).x }
 
-func (e *exchangeView) Method() string       { return e.h.Method }
-func (e *exchangeView) Path() string         { return e.h.Path }
-func (e *exchangeView) Host() string         { return e.h.Authority }
-func (e *exchangeView) SetPath(path string)  { callout.SetPseudoHeader(e.h, ":path", path) }
-func (e *exchangeView) SetHost(host string)  { callout.SetPseudoHeader(e.h, ":authority", host) }
+func (e *exchangeView) Method() string       { return e.head.Method }
+func (e *exchangeView) Path() string         { return e.head.Path }
+func (e *exchangeView) Host() string         { return e.head.Authority }
+func (e *exchangeView) SetPath(path string)  { callout.SetPseudoHeader(e.head, ":path", path) }
+func (e *exchangeView) SetHost(host string)  { callout.SetPseudoHeader(e.head, ":authority", host) }
 func (e *exchangeView) Reroute()             { e.x.ClearRoute() }
-func (e *exchangeView) Logger() *slog.Logger { return e.p.log }
+func (e *exchangeView) Logger() *slog.Logger { return e.extensionFilter.log }
 
 func (e *exchangeView) Route() string {
 	r, _ := e.x.Route()

@@ -96,7 +96,7 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	}
 	x.SetLocal(m, c)
 	x.OnEnd(c.finish)
-	c.memory, c.localBodyLimit = x.Reserve(), max(x.BodyLimit(), maxLocalBodyBytes)
+	c.memory, c.localBodyLimit = x.NewReservation(), max(x.BodyLimit(), maxLocalBodyBytes)
 	if !x.OnAbort(c.ctx.cancel) {
 		return filter.Abandon
 	}
@@ -115,7 +115,7 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if calledNext && !c.wroteEarly {
+	if calledNext && !c.respondedBeforeUpstream {
 		return filter.Continue
 	}
 	c.responded = true
@@ -219,10 +219,10 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	if c.returned {
 		return nil, false
 	}
-	c.nextRequest, c.passThrough, c.wroteEarly = r, direct, c.status != 0
+	c.nextRequest, c.passThrough, c.respondedBeforeUpstream = r, direct, c.status != 0
 	c.pause(nil)
-	if c.wroteEarly || c.returned {
-		return nil, c.wroteEarly
+	if c.respondedBeforeUpstream || c.returned {
+		return nil, c.respondedBeforeUpstream
 	}
 	return c.response, c.passThrough && c.headersSent
 }
@@ -267,7 +267,7 @@ func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch h := c.x.Response; {
-	case c.wroteEarly || c.returned:
+	case c.respondedBeforeUpstream || c.returned:
 	case c.passThrough || h.Status == http.StatusSwitchingProtocols:
 		c.passThrough, c.headersSent = true, true
 	default:

@@ -63,7 +63,7 @@ func (c *call) buildRequest() error {
 // a fast path for the common case of a path without percent-encoding.
 func (c *call) parseURL(path string) error {
 	plain, query, hasQuery := strings.Cut(path, "?")
-	if strings.HasPrefix(plain, "/") && allBytes(plain, isPlainPathByte) && allBytes(query, isQueryByte) {
+	if strings.HasPrefix(plain, "/") && allBytesMatch(plain, isPlainPathByte) && allBytesMatch(query, isQueryByte) {
 		c.parsedURL = url.URL{Path: plain, RawQuery: query, ForceQuery: hasQuery && query == ""}
 	} else {
 		to, err := url.ParseRequestURI(path)
@@ -76,7 +76,7 @@ func (c *call) parseURL(path string) error {
 	return nil
 }
 
-func allBytes(s string, is func(c byte) bool) bool {
+func allBytesMatch(s string, is func(c byte) bool) bool {
 	for i := range len(s) {
 		if !is(s[i]) {
 			return false
@@ -234,7 +234,7 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 	c := g.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.wroteEarly {
+	if c.respondedBeforeUpstream {
 		return 0, new(c.localReply())
 	}
 	return n, err

@@ -120,11 +120,11 @@ type responseState struct {
 	// wroteEarly is true if the middleware started a response before the
 	// upstream response arrived. Such a response is buffered in localBody and
 	// sent as a local reply.
-	wroteEarly   bool
-	localBody    []byte
-	bodyTooLarge bool   // localBody exceeded its limit
-	pendingChunk []byte // the body chunk being forwarded
-	truncated    bool   // the upstream response was cut short
+	respondedBeforeUpstream bool
+	localBody               []byte
+	bodyTooLarge            bool   // localBody exceeded its limit
+	pendingChunk            []byte // the body chunk being forwarded
+	truncated               bool   // the upstream response was cut short
 }
 
 // maxLocalBodyBytes limits the body of a response that a middleware produces by
@@ -187,7 +187,7 @@ func (c *call) applyResponse(h *message.Head) bool {
 	if _, err := strconv.ParseUint(length, 10, 63); err == nil {
 		h.Fields.Set(header.ContentLength, length)
 	}
-	body := &writtenBody{call: c}
+	body := &middlewareResponseBody{call: c}
 	if c.x.HasBody() {
 		c.x.SetBodySource(body)
 		return true
@@ -248,7 +248,7 @@ func (c *call) beginResponse(status int) {
 		c.headersSent = true
 		c.pause(nil)
 	default:
-		c.wroteEarly = true
+		c.respondedBeforeUpstream = true
 	}
 }
 
@@ -288,14 +288,14 @@ func (w *responseWriter) Flush() {
 
 // A writtenBody is the response body that the middleware writes, as a
 // [filter.BodySource]. Reading from it resumes the middleware.
-type writtenBody struct {
+type middlewareResponseBody struct {
 	call    *call
 	unread  []byte // the rest of the last chunk
 	done    bool
 	trailer *header.Fields
 }
 
-func (b *writtenBody) Read(p []byte) (int, error) {
+func (b *middlewareResponseBody) Read(p []byte) (int, error) {
 	for len(b.unread) == 0 {
 		if b.done = b.done || !b.call.resume(); b.done {
 			return 0, b.finish()
@@ -309,7 +309,7 @@ func (b *writtenBody) Read(p []byte) (int, error) {
 
 // finish collects the trailers and returns io.EOF. It returns another error if
 // the middleware failed or the upstream response was truncated.
-func (b *writtenBody) finish() error {
+func (b *middlewareResponseBody) finish() error {
 	c := b.call
 	if c.recovered != nil || c.isTruncated() || c.noMemory.Load() {
 		return errors.New("extension's response ended prematurely")
@@ -328,6 +328,6 @@ func (b *writtenBody) finish() error {
 	return io.EOF
 }
 
-func (b *writtenBody) Buffered() (int, bool)   { return len(b.unread), b.done }
-func (b *writtenBody) Trailer() *header.Fields { return b.trailer }
-func (b *writtenBody) Close()                  { b.call.ctx.cancel() }
+func (b *middlewareResponseBody) Buffered() (int, bool)   { return len(b.unread), b.done }
+func (b *middlewareResponseBody) Trailer() *header.Fields { return b.trailer }
+func (b *middlewareResponseBody) Close()                  { b.call.ctx.cancel() }

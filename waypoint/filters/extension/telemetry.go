@@ -43,7 +43,7 @@ func (proxySpan) TracerProvider() trace.TracerProvider { return otel.GetTracerPr
 // RegisterCollectors registers the Prometheus collectors of an extension.
 func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
 	for _, c := range e.Collectors() {
-		if err := r.Register(guardedCollector{c}); err != nil {
+		if err := r.Register(panicSafeCollector{c}); err != nil {
 			return fmt.Errorf("failed to register the metrics of extension %s: %w", e.Name(), err)
 		}
 	}
@@ -52,9 +52,9 @@ func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
 
 // guardedCollector turns the panics of a collector into errors. This is needed
 // because the registry calls collectors on separate goroutines.
-type guardedCollector struct{ prometheus.Collector }
+type panicSafeCollector struct{ prometheus.Collector }
 
-func (g guardedCollector) Describe(out chan<- *prometheus.Desc) {
+func (g panicSafeCollector) Describe(out chan<- *prometheus.Desc) {
 	defer func() {
 		if v := recover(); v != nil {
 			out <- prometheus.NewInvalidDesc(fmt.Errorf("collector panicked: %v", v))
@@ -63,7 +63,7 @@ func (g guardedCollector) Describe(out chan<- *prometheus.Desc) {
 	g.Collector.Describe(out)
 }
 
-func (g guardedCollector) Collect(out chan<- prometheus.Metric) {
+func (g panicSafeCollector) Collect(out chan<- prometheus.Metric) {
 	defer func() {
 		if v := recover(); v != nil {
 			err := fmt.Errorf("collector of an extension panicked: %v", v)

@@ -35,7 +35,7 @@ func TestSpanInContext(t *testing.T) {
 		if f.Request(x) != filter.Continue {
 			t.Fatal(x.TakeReply())
 		}
-		filtertest.CallbacksOf(x).End()
+		filtertest.CallbacksOf(x).EndRequest()
 		got := span.SpanContext()
 		if got.TraceID().String() != want || got.SpanID().String() != x.Record.SpanID || !got.IsSampled() {
 			t.Errorf("got span context %v, want trace %s", got, want)

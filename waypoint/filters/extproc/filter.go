@@ -100,7 +100,7 @@ type httpFilter struct {
 	timeout, maxTimeout      time.Duration // message_timeout, max_message_timeout
 	deferredCloseTimeout     time.Duration // deferred_close_timeout
 	errorStatus              int
-	sendBodyEarly            bool // send_body_without_waiting_for_header_response
+	sendBodyWithoutWaiting   bool // send_body_without_waiting_for_header_response
 	observeOnly              bool
 	disableImmediateResponse bool // disable_immediate_response
 	allowContentLength       bool // allow_content_length_header
@@ -117,13 +117,13 @@ type httpFilter struct {
 func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
 		Deps: o, Named: name, maxTimeout: c.GetMaxMessageTimeout().AsDuration(),
-		errorStatus: http.StatusInternalServerError, sendBodyEarly: c.GetSendBodyWithoutWaitingForHeaderResponse(),
+		errorStatus: http.StatusInternalServerError, sendBodyWithoutWaiting: c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observeOnly:              c.GetObservabilityMode(),
 		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(),
 		allowModeOverride:    c.GetAllowModeOverride(),
 		routeCacheAction:     c.GetRouteCacheAction(),
-		timeout:              xdsvalue.Duration(c.GetMessageTimeout(), defaultMessageTimeout),
-		deferredCloseTimeout: xdsvalue.Duration(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
+		timeout:              xdsvalue.DurationOr(c.GetMessageTimeout(), defaultMessageTimeout),
+		deferredCloseTimeout: xdsvalue.DurationOr(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
 		settings: settings{
 			failOpen:          c.GetFailureModeAllow(),
 			forwardNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
@@ -209,26 +209,26 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 }
 
 // perRoute is a compiled ExtProcPerRoute.
-type perRoute struct {
+type routeConfig struct {
 	overrides       *extprocv3.ExtProcOverrides
 	disabled        bool
 	initialMetadata []string
 	// compiled holds the overrides that need compiling: the mode, the service
 	// and the attributes.
-	compiled settings
+	compiledOverrides settings
 }
 
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
-	r := &perRoute{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
+	r := &routeConfig{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.overrides.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would " +
 			"receive different input")
 	}
-	if r.compiled.mode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
+	if r.compiledOverrides.mode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
 	}
 	if s := r.overrides.GetGrpcService(); s != nil {
-		if r.compiled.service, err = rpc.NewService(s); err != nil {
+		if r.compiledOverrides.service, err = rpc.NewService(s); err != nil {
 			return nil, fmt.Errorf("overrides.grpc_service.%w", err)
 		}
 	}
@@ -236,7 +236,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 		// HTTP/2 header names are lower case.
 		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h))
 	}
-	r.compiled.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(),
+	r.compiledOverrides.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(),
 		r.overrides.GetResponseAttributes())
 	return r, err
 }
@@ -244,7 +244,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 // settingsFor returns the settings for the request x, with its per-route
 // overrides applied. It returns nil if the route disables the filter.
 func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
-	nearest, ok := x.PerRoute(f.Name()).(*perRoute)
+	nearest, ok := x.PerRoute(f.Name()).(*routeConfig)
 	switch {
 	case !ok:
 		return &f.settings
@@ -256,7 +256,7 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 	// As in Envoy, a route overrides only the virtual host's settings that it
 	// specifies.
 	for _, c := range route.FilterConfigs(x, f.Name()) {
-		switch r, ok := c.(*perRoute); {
+		switch r, ok := c.(*routeConfig); {
 		case !ok:
 		case r.disabled:
 			s, initial = f.settings, nil
@@ -273,19 +273,19 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 	return &s
 }
 
-func (r *perRoute) applyTo(s *settings) {
+func (r *routeConfig) applyTo(s *settings) {
 	if r.overrides.GetProcessingMode() != nil {
-		s.mode = r.compiled.mode
+		s.mode = r.compiledOverrides.mode
 	}
-	s.service = cmp.Or(r.compiled.service, s.service)
-	s.failOpen = xdsvalue.Or(r.overrides.GetFailureModeAllow(), s.failOpen)
+	s.service = cmp.Or(r.compiledOverrides.service, s.service)
+	s.failOpen = xdsvalue.ValueOr(r.overrides.GetFailureModeAllow(), s.failOpen)
 	if n := r.overrides.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
 		s.forwardNamespaces = n.GetUntyped()
 	}
 	if n := r.overrides.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
 		s.receiveNamespaces = n.GetUntyped()
 	}
-	for k, a := range r.compiled.attributes {
+	for k, a := range r.compiledOverrides.attributes {
 		if len(a) > 0 {
 			s.attributes[k] = a
 		}
@@ -302,7 +302,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	c := f.startSession(s, x)
 	action := c.processMessage(dirRequest, x.Request)
 	if action == filter.Continue && !c.isStopped() {
-		f.Services.RecordCall("the external processor", c.clusterName(), false, nil)
+		f.Outages.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }

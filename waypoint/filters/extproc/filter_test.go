@@ -181,7 +181,7 @@ func TestRequestProcessing(t *testing.T) {
 			if status == 0 {
 				body = forwardedBody(x)
 			}
-			CallbacksOf(x).End()
+			CallbacksOf(x).EndRequest()
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body, p.received)
 			}
@@ -215,7 +215,7 @@ func TestClientDisconnectCancelsStream(t *testing.T) {
 	if f.Request(x) != filter.Abandon {
 		t.Error("the request goes on")
 	}
-	CallbacksOf(x).End()
+	CallbacksOf(x).EndRequest()
 	<-p.streamEnded
 }
 
@@ -227,7 +227,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	x := New("GET", "/")
 	f.Request(x)
 	c := x.Local(f).(*session)
-	CallbacksOf(x).End()
+	CallbacksOf(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
 	case <-time.After(time.Minute):
@@ -265,7 +265,7 @@ func TestObserverByAddress(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Fatalf("the request does not go on: %+v", x.TakeReply())
 	}
-	CallbacksOf(x).End()
+	CallbacksOf(x).EndRequest()
 	select {
 	case <-p.streamEnded:
 	case <-time.After(time.Minute):
@@ -285,7 +285,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	}
 	x := New("GET", "/")
 	SetPerRoute(x, config)
-	defer CallbacksOf(x).End()
+	defer CallbacksOf(x).EndRequest()
 	if got := f.(*httpFilter).settingsFor(x).service.Metadata; len(got) != 2 {
 		t.Fatalf("the service gets metadata %q", got)
 	}

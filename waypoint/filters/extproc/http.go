@@ -28,7 +28,7 @@ func (c *session) sendOverHTTP(q *procRequest) error {
 	h.Fields.CopyFrom(&c.traceHeaders)
 	h.Fields.AppendID(header.ContentType, "application/json")
 	c.f.incCounter("stream_msgs_sent")
-	head, text, err := rpc.Do(ctx, c.f.Clusters, c.httpService.Cluster, h, body)
+	head, text, err := rpc.DoHTTP(ctx, c.f.Clusters, c.httpService.Cluster, h, body)
 	if err == nil && head.Status != http.StatusOK {
 		err = fmt.Errorf("cluster %q: HTTP status %d", c.httpService.Cluster, head.Status)
 	}

@@ -82,12 +82,12 @@ type session struct {
 
 	mu                sync.Mutex
 	stateChanged      sync.Cond
-	responses         [2][]*procResponse // received but not yet consumed
+	queuedResponses   [2][]*procResponse // received but not yet consumed
 	queuedBytes       int                // memory used by responses
 	waiters           [2]*responseWaiter
 	messageSent       [2]bool // the processor has been sent a part
-	abandoned         [2]bool // the message's reader has been closed
-	ignored           [2]bool // responses about the message are dropped
+	readerClosed      [2]bool // the message's reader has been closed
+	responsesIgnored  [2]bool // responses about the message are dropped
 	immediateResponse *servicev3.ImmediateResponse
 	err               error // why the stream ended; io.EOF if cleanly
 	stopped           bool  // further responses are ignored
@@ -96,10 +96,10 @@ type session struct {
 // A responseWaiter is a pending wait for a response from the processor. The
 // processor may extend its timeout once.
 type responseWaiter struct {
-	timer    *time.Timer
-	extended bool
-	sending  bool // the request is still being sent
-	timedOut bool
+	timer           *time.Timer
+	timeoutExtended bool
+	sending         bool // the request is still being sent
+	timedOut        bool
 }
 
 // maxQueuedBytes limits the size of the processor's responses that are waiting
@@ -113,10 +113,10 @@ const defaultMaxMessageBytes = 4 << 20
 
 func newSession(f *httpFilter, s *settings, x *filter.Exchange) *session {
 	c := &session{f: f, settings: s, x: x, mode: s.mode, protocolConfig: &servicev3.ProtocolConfiguration{
-		RequestBodyMode: s.mode[dirRequest].body, ResponseBodyMode: s.mode[dirResponse].body,
-		SendBodyWithoutWaitingForHeaderResponse: f.sendBodyEarly,
+		RequestBodyMode: s.mode[dirRequest].bodyMode, ResponseBodyMode: s.mode[dirResponse].bodyMode,
+		SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
 	}}
-	c.memory, c.maxMessageBytes = x.Reserve(), max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedBytes)
+	c.memory, c.maxMessageBytes = x.NewReservation(), max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedBytes)
 	c.stateChanged.L = &c.mu
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	h := message.Head{}
@@ -229,7 +229,7 @@ func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
 // ends.
 func (c *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
-	limit := rpc.BodyLimit{Bytes: c.maxMessageBytes, Reserve: func(n int) bool {
+	limit := rpc.BodyLimit{MaxBytes: c.maxMessageBytes, Reserve: func(n int) bool {
 		if !c.memory.Grow(2 * n) { // Decoding makes a copy.
 			return false
 		}
@@ -324,7 +324,7 @@ func (c *session) enqueueResponse(a *procResponse) {
 	if !c.messageSent[s] || a.GetResponse() == nil && c.waiters[s] == nil {
 		s = 1 - s
 	}
-	if c.ignored[s] {
+	if c.responsesIgnored[s] {
 		return
 	}
 	size := queuedSize(a)
@@ -333,12 +333,12 @@ func (c *session) enqueueResponse(a *procResponse) {
 		c.stateChanged.Broadcast()
 		return
 	}
-	c.responses[s] = append(c.responses[s], a)
+	c.queuedResponses[s] = append(c.queuedResponses[s], a)
 	c.queuedBytes += size
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedBytes > maxQueuedBytes && c.waiters[1-s] == nil && !c.stopped && !c.ignored[s] {
+	for c.queuedBytes > maxQueuedBytes && c.waiters[1-s] == nil && !c.stopped && !c.responsesIgnored[s] {
 		c.stateChanged.Wait()
 	}
 }
@@ -347,8 +347,8 @@ func (c *session) enqueueResponse(a *procResponse) {
 // pending wait to d.
 func (c *session) extendTimeout(d time.Duration) {
 	for _, w := range c.waiters {
-		if w != nil && w.timer != nil && !w.extended && d >= time.Millisecond && d <= c.f.maxTimeout {
-			w.extended = true
+		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond && d <= c.f.maxTimeout {
+			w.timeoutExtended = true
 			w.timer.Reset(d)
 			c.f.incCounter("override_message_timeout_received")
 			return
@@ -370,7 +370,7 @@ func (immediateResponseError) Error() string { return "external processor sent a
 // nextResponse waits for the processor's next response about the message in
 // direction s. A limit of 0 means no timeout.
 func (c *session) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
-	return c.await(s, c.startWait(s, limit, false))
+	return c.awaitResponse(s, c.startWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
@@ -419,13 +419,13 @@ func (c *session) endWait(s direction, w *responseWaiter) {
 
 // await waits for the response that w is waiting for and returns it. After an
 // error, the session cannot be used further.
-func (c *session) await(s direction, w *responseWaiter) (*procResponse, error) {
+func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.endWait(s, w)
-	for len(c.responses[s]) == 0 {
+	for len(c.queuedResponses[s]) == 0 {
 		switch {
-		case c.stopped, c.abandoned[s]:
+		case c.stopped, c.readerClosed[s]:
 			return nil, errRequestEnded
 		case c.immediateResponse != nil:
 			c.stopped = true
@@ -442,9 +442,9 @@ func (c *session) await(s direction, w *responseWaiter) (*procResponse, error) {
 		}
 		c.stateChanged.Wait()
 	}
-	a := c.responses[s][0]
-	c.responses[s][0] = nil
-	c.responses[s] = c.responses[s][1:]
+	a := c.queuedResponses[s][0]
+	c.queuedResponses[s][0] = nil
+	c.queuedResponses[s] = c.queuedResponses[s][1:]
 	size := queuedSize(a)
 	c.queuedBytes -= size
 	c.memory.Grow(-size)
@@ -503,7 +503,7 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	}
 	open := c.failOpen && !bodyLost && !isInvalid
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
-		c.f.Services.RecordCall("the external processor", c.clusterName(), !open, err)
+		c.f.Outages.RecordCall("the external processor", c.clusterName(), !open, err)
 	}
 	if open {
 		c.f.incCounter("failure_mode_allowed")

@@ -49,9 +49,9 @@ type streamedBody struct {
 }
 
 type bodyChunk struct {
-	bytes      []byte
-	sent       bool // sent to the processor for a response
-	receivedAt time.Time
+	bytes           []byte
+	sentToProcessor bool // sent to the processor for a response
+	receivedAt      time.Time
 }
 
 // maxQueuedChunkBytes limits the bytes of a body that may wait for the
@@ -61,7 +61,7 @@ const maxQueuedChunkBytes = 256 << 10
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
 func (c *session) newStreamedBody(s direction) *streamedBody {
-	f := &streamedBody{session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.Reserve()}
+	f := &streamedBody{session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.NewReservation()}
 	c.x.OnEnd(f.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
 	// accepted the upgrade, so the first Read starts sendLoop in that case.
@@ -79,16 +79,16 @@ func (f *streamedBody) start() {
 // bypass stops sending the body to the processor, and lets the rest pass
 // unchanged. It reports whether a part of the body is lost because only the
 // processor has it.
-func (f *streamedBody) bypass() (lost bool) {
+func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.bypassed, c.ignored[f.direction] = true, true
-	for _, a := range c.responses[f.direction] {
+	f.bypassed, c.responsesIgnored[f.direction] = true, true
+	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedBytes -= queuedSize(a)
 		c.memory.Grow(-queuedSize(a))
 	}
-	c.responses[f.direction] = nil
+	c.queuedResponses[f.direction] = nil
 	// No response is awaited any more, so nothing else would end a blocked
 	// send.
 	time.AfterFunc(c.f.timeout, func() {
@@ -155,20 +155,20 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 		b, tail, err = nil, nil,
 			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
-	processing := !c.stopped && !f.bypassed && f.body != extprocv3.ProcessingMode_NONE
+	processing := !c.stopped && !f.bypassed && f.bodyMode != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
 		f.heldByProcessor = f.heldByProcessor || sends
 	} else if len(b) > 0 || sends {
-		f.chunks = append(f.chunks, bodyChunk{bytes: bytes.Clone(b), sent: sends, receivedAt: time.Now()})
+		f.chunks = append(f.chunks, bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
 		f.queuedBytes += len(b)
 	}
 	f.sourceTrailers, f.sourceEnded = tail, err == io.EOF
 	if err != nil && err != io.EOF {
 		f.sourceErr = err
 		// The reader waits for the processor without a timeout.
-		c.abandoned[f.direction] = c.abandoned[f.direction] || f.isDuplex()
+		c.readerClosed[f.direction] = c.readerClosed[f.direction] || f.isDuplex()
 	}
 	stopped := c.stopped || f.bypassed
 	f.sending.Store(sends)
@@ -178,7 +178,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	if sends {
 		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last)) // the waiter reports the error
 	}
-	if tail != nil && f.trailers && !stopped {
+	if tail != nil && f.sendTrailers && !stopped {
 		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
 	}
 	return err == nil
@@ -226,7 +226,7 @@ func (f *streamedBody) nextChunk() error {
 	p, stopped := f.chunks[0], c.stopped
 	c.mu.Unlock()
 	b := p.bytes
-	if p.sent && !stopped && !f.bypassed {
+	if p.sentToProcessor && !stopped && !f.bypassed {
 		if out, err := f.processedChunk(p); err == nil {
 			b = out
 		} else if err = f.handleError(err); err != nil {
@@ -266,7 +266,7 @@ func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
 // waits for the response and applies it.
 func (f *streamedBody) finishTrailers() error {
 	f.done, f.trailer = true, f.sourceTrailers
-	if f.sourceTrailers == nil || !f.trailers || f.bypassed || f.session.isStopped() {
+	if f.sourceTrailers == nil || !f.sendTrailers || f.bypassed || f.session.isStopped() {
 		return nil
 	}
 	a, err := f.session.nextResponse(f.direction, f.session.f.timeout)
@@ -349,7 +349,7 @@ func (f *streamedBody) Close() {
 	defer c.mu.Unlock()
 	f.closed = true
 	if w := c.waiters[f.direction]; w != nil { // only the reader can be waiting now
-		c.abandoned[f.direction] = true
+		c.readerClosed[f.direction] = true
 	}
 	c.stateChanged.Broadcast()
 }

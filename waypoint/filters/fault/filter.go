@@ -58,55 +58,55 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 			return nil, err
 		}
 		return &httpFilter{
-			Named: name, settings: s, randN: randN,
+			Named: name, faultSettings: s, randN: randN,
 			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
-			overflows:   stats.Counter("http.fault.faults_overflow"),
-			activeGauge: stats.Gauge("http.fault.active_faults"),
+			faultOverflows: stats.Counter("http.fault.faults_overflow"),
+			activeGauge:    stats.Gauge("http.fault.active_faults"),
 		}, nil
 	})
 	return filter.WithPerRoute(out, compile)
 }
 
 // settings is a compiled HTTPFault message.
-type settings struct {
+type faultSettings struct {
 	filter.NoteList
 	delay *delayFault // nil if no delay is configured
 	abort *abortFault
 	// downstreamNodes, if not empty, restricts faults to requests whose
 	// x-envoy-downstream-service-node header is in the list.
 	downstreamNodes []string
-	maxActive       int64 // -1 for no limit, Envoy's default
+	maxActiveFaults int64 // -1 for no limit, Envoy's default
 	metadata        *structpb.Struct
 }
 
 type delayFault struct {
-	fixed    time.Duration
-	byHeader bool
-	fraction callout.Fraction
+	fixedDelay       time.Duration
+	headerControlled bool
+	fraction         callout.Fraction
 }
 
 type abortFault struct {
-	status     int // HTTP status, or 0 if grpcStatus is used
-	grpcStatus telemetry.GRPCStatus
-	byHeader   bool
-	body       string
-	fraction   callout.Fraction
+	status           int // HTTP status, or 0 if grpcStatus is used
+	grpcStatus       telemetry.GRPCStatus
+	headerControlled bool
+	body             string
+	fraction         callout.Fraction
 }
 
-func compile(c *faultv3.HTTPFault) (*settings, error) {
+func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 	if len(c.GetHeaders()) > 0 {
 		return nil, errors.New("headers: not supported; match the headers in the route instead")
 	}
 	if c.GetUpstreamCluster() != "" {
 		return nil, errors.New("upstream_cluster: not supported; set the fault on the route to that cluster instead")
 	}
-	s := &settings{downstreamNodes: c.GetDownstreamNodes(), maxActive: -1, metadata: c.GetFilterMetadata()}
+	s := &faultSettings{downstreamNodes: c.GetDownstreamNodes(), maxActiveFaults: -1, metadata: c.GetFilterMetadata()}
 	if m := c.GetMaxActiveFaults(); m != nil {
-		s.maxActive = int64(m.GetValue())
+		s.maxActiveFaults = int64(m.GetValue())
 	}
 	if d := c.GetDelay(); d != nil {
 		s.delay = &delayFault{
-			fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil,
+			fixedDelay: d.GetFixedDelay().AsDuration(), headerControlled: d.GetHeaderDelay() != nil,
 			fraction: callout.NewFraction(d.GetPercentage()),
 		}
 	}
@@ -134,7 +134,7 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 // exactly one error type.
 func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 	a := &abortFault{
-		status: int(c.GetHttpStatus()), byHeader: c.GetHeaderAbort() != nil,
+		status: int(c.GetHttpStatus()), headerControlled: c.GetHeaderAbort() != nil,
 		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.NewFraction(c.GetPercentage()),
 	}
 	// 0 is a valid gRPC status.
@@ -174,11 +174,11 @@ func (d *delayFault) delayFor(x *filter.Exchange, randN func(uint64) uint64) tim
 	switch {
 	case d == nil:
 		return 0
-	case !d.byHeader:
+	case !d.headerControlled:
 		if !shouldInject(d.fraction, x, "", randN) {
 			return 0
 		}
-		return d.fixed.Truncate(time.Millisecond) // Envoy uses whole milliseconds
+		return d.fixedDelay.Truncate(time.Millisecond) // Envoy uses whole milliseconds
 	}
 	ms, ok := parseUintHeader(x, "x-envoy-fault-delay-request", 32) // 32 bits allow up to 49 days
 	if !ok || !shouldInject(d.fraction, x, "x-envoy-fault-delay-request-percentage", randN) {
@@ -198,7 +198,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 		Details: "fault_filter_abort", Flag: telemetry.FlagFaultInjected, Cause: failures.FaultInjected,
 	}
 	percentage := ""
-	if a.byHeader {
+	if a.headerControlled {
 		percentage = "x-envoy-fault-abort-request-percentage"
 		if code, present := parseUintHeader(x, "x-envoy-fault-abort-grpc-request", 31); present {
 			r.GRPCStatus = telemetry.GRPC(uint32(code))
@@ -217,22 +217,22 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 
 type httpFilter struct {
 	filter.Named
-	*settings
-	randN                     func(n uint64) uint64
-	activeFaults              atomic.Int64 // unfinished requests with a fault
-	delays, aborts, overflows *metrics.Counter
-	activeGauge               *metrics.Gauge
+	*faultSettings
+	randN                          func(n uint64) uint64
+	activeFaults                   atomic.Int64 // unfinished requests with a fault
+	delays, aborts, faultOverflows *metrics.Counter
+	activeGauge                    *metrics.Gauge
 }
 
 // Request injects the configured delay and then the configured abort.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.PerRouteOr(x, f.Name(), f.settings)
+	s := filter.PerRouteOr(x, f.Name(), f.faultSettings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
 	// Approximate under concurrency, as in Envoy.
-	if s.maxActive >= 0 && f.activeFaults.Load() >= s.maxActive {
-		f.overflows.Inc()
+	if s.maxActiveFaults >= 0 && f.activeFaults.Load() >= s.maxActiveFaults {
+		f.faultOverflows.Inc()
 		return filter.Continue
 	}
 	if len(s.downstreamNodes) > 0 {
@@ -256,7 +256,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // recordFault records an injected fault in the counters, response flags and
 // metadata. Several faults in one request count as one active fault.
-func (f *httpFilter) recordFault(x *filter.Exchange, s *settings, flag telemetry.Flag, count *metrics.Counter) {
+func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag telemetry.Flag, count *metrics.Counter) {
 	count.Inc()
 	x.Record.Flags.Set(flag)
 	if s.metadata != nil {

@@ -16,17 +16,17 @@ import (
 // A fixture sends requests through a fault filter with a per-route
 // configuration. The filter's random number generator returns the entries of
 // randomValues in order.
-type fixture struct {
-	f            *httpFilter
-	compiler     filter.Compiler[filter.HTTP]
-	stats        *metrics.Stats
-	randomValues []uint64
-	slept        time.Duration
-	clientGone   bool
+type faultFixture struct {
+	f                  *httpFilter
+	compiler           filter.Compiler[filter.HTTP]
+	stats              *metrics.Stats
+	randomValues       []uint64
+	totalDelay         time.Duration
+	clientDisconnected bool
 }
 
-func newFixture(t *testing.T) *fixture {
-	r := &fixture{stats: metrics.NewStats()}
+func newFixture(t *testing.T) *faultFixture {
+	r := &faultFixture{stats: metrics.NewStats()}
 	r.compiler = newCompiler(r.stats, func(n uint64) uint64 {
 		if len(r.randomValues) == 0 {
 			t.Fatal("drawn once too often")
@@ -39,7 +39,7 @@ func newFixture(t *testing.T) *fixture {
 	return r
 }
 
-func (r *fixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.Action) {
+func (r *faultFixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.Action) {
 	t.Helper()
 	route, err := r.compiler.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
@@ -47,13 +47,13 @@ func (r *fixture) sendRequest(t *testing.T, config string, headers ...string) (*
 	}
 	x := New("GET", "/", headers...)
 	SetPerRoute(x, route)
-	CallbacksOf(x).Aborted = r.clientGone
+	CallbacksOf(x).Aborted = r.clientDisconnected
 	a := r.f.Request(x)
-	r.slept = CallbacksOf(x).TotalWait
+	r.totalDelay = CallbacksOf(x).TotalWait
 	return x, a
 }
 
-func (r *fixture) expectStats(t *testing.T, want map[string]uint64) {
+func (r *faultFixture) expectStats(t *testing.T, want map[string]uint64) {
 	t.Helper()
 	for name, n := range want {
 		if got, _ := r.stats.Lookup("http.fault." + name); got != n {
@@ -105,13 +105,13 @@ func TestDelayThenAbort(t *testing.T) {
 	r := newFixture(t)
 	config := `{"delay":{"fixed_delay":"2s",` + fullPercentage + `},"abort":{"http_status":503,` + fullPercentage + `}}`
 	x, a := r.sendRequest(t, config)
-	if a != filter.Stop || r.slept != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
-		t.Errorf("%v after %v, flags %v", a, r.slept, x.Record.Flags)
+	if a != filter.Stop || r.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
+		t.Errorf("%v after %v, flags %v", a, r.totalDelay, x.Record.Flags)
 	}
 	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
 	r.f.Finish(x)
 	// A client that disconnects during the delay gets no abort reply.
-	r.clientGone = true
+	r.clientDisconnected = true
 	if x, a = r.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
 		t.Errorf("%v, flags %v", a, x.Record.Flags)
 	}
@@ -163,8 +163,8 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	r.randomValues = []uint64{10}
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakeReply(); a != filter.Stop || r.slept != 1500*time.Millisecond || got.Status != 429 {
-		t.Errorf("%v after %v: %+v", a, r.slept, got)
+	if got := x.TakeReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
+		t.Errorf("%v after %v: %+v", a, r.totalDelay, got)
 	}
 	r.randomValues = []uint64{10}
 	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
@@ -189,8 +189,8 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	// Without header_abort and header_delay, the request headers are ignored.
 	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
-		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.slept != 0 {
-		t.Errorf("%v, slept %v, flags %v", a, r.slept, x.Record.Flags)
+		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.totalDelay != 0 {
+		t.Errorf("%v, slept %v, flags %v", a, r.totalDelay, x.Record.Flags)
 	}
 }
 

@@ -108,7 +108,7 @@ type httpFilter struct {
 type transcodedCall struct {
 	*transcoder
 	*httpRule
-	bindings []binding
+	bindings []fieldBinding
 	// maxRequestBytes and maxResponseBytes limit the size of each message.
 	maxRequestBytes, maxResponseBytes int
 }

@@ -21,12 +21,12 @@ import (
 )
 
 // maxDepth limits the nesting of messages in a client's request.
-const maxDepth = 100
+const maxMessageDepth = 100
 
 // defaultPartSize is the size in bytes above which a message is converted in
 // parts. It keeps the memory for one conversion small, because data that is
 // decoded into maps and dynamic messages can use a hundred times its size.
-const defaultPartSize = 2 << 10
+const defaultSplitThreshold = 2 << 10
 
 // A codec converts between protobuf messages and JSON.
 type codec struct {
@@ -42,13 +42,13 @@ type codec struct {
 func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) codec {
 	p, types := c.GetPrintOptions(), dynamicpb.NewTypes(files)
 	return codec{
-		unmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxDepth},
+		unmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxMessageDepth},
 		marshalOptions: protojson.MarshalOptions{
 			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(),
 			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
 		},
 		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(),
-		partSize: defaultPartSize,
+		partSize: defaultSplitThreshold,
 	}
 }
 

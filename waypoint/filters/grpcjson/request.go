@@ -73,7 +73,7 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	// A streamed body outlives the headers.
 	contentType := strings.Clone(h.Fields.Value(header.ContentType))
 	if c.method.IsStreamingClient() && x.HasBody() {
-		x.AddBodyFilter(&requestStream{transcodedCall: c, contentType: contentType, memory: x.Reserve()})
+		x.AddBodyFilter(&requestStream{transcodedCall: c, contentType: contentType, memory: x.NewReservation()})
 	} else {
 		// One more byte detects an oversized body.
 		body, complete, err := x.ReadBody(c.maxRequestBytes + 1)
@@ -83,7 +83,7 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 		case !complete || len(body) > c.maxRequestBytes:
 			return x.Reply(*requestTooLargeReply())
 		}
-		memory := x.Reserve()
+		memory := x.NewReservation()
 		frame, err := c.appendMessage(nil, body, contentType, true, memory)
 		if err != nil {
 			return x.Reply(*encodeErrorReply(err))
@@ -130,7 +130,7 @@ func (c *transcodedCall) appendMessage(
 		}
 	case len(body) > c.partSize:
 		var err error
-		if large, err = c.encodeLarge(body, m, first, memory); err != nil {
+		if large, err = c.encodeLargeBody(body, m, first, memory); err != nil {
 			return nil, err
 		}
 	case len(bytes.TrimSpace(body)) > 0:

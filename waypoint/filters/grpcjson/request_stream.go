@@ -16,8 +16,8 @@ type requestStream struct {
 	contentType string
 	memory      *filter.Reservation
 
-	element           []byte // the part received so far
-	depth             int    // open brackets, including the array's
+	partialElement    []byte // the part received so far
+	bracketDepth      int    // open brackets, including the array's
 	inString, escaped bool
 	arrayClosed       bool
 	messageCount      int
@@ -32,16 +32,16 @@ func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err
 			out, err = l.appendFrame(nil, p)
 		}
 	} else {
-		out, err = l.scan(p)
+		out, err = l.scanArrayElements(p)
 	}
 	switch {
 	case err != nil:
 		return nil, encodeErrorReply(err)
-	case len(l.element) > l.maxRequestBytes:
+	case len(l.partialElement) > l.maxRequestBytes:
 		return nil, requestTooLargeReply()
-	case !l.memory.Resize(cap(l.element) + cap(out)):
+	case !l.memory.Resize(cap(l.partialElement) + cap(out)):
 		return nil, noMemoryReply()
-	case trailers != nil && l.depth > 0:
+	case trailers != nil && l.bracketDepth > 0:
 		return nil, encodeErrorReply(errors.New("the body ends before the JSON array is closed"))
 	}
 	return out, nil
@@ -55,43 +55,43 @@ func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 // scan returns the gRPC frames for the array elements that end in p. It only
 // finds the element boundaries. An element's JSON is validated when it is
 // converted.
-func (l *requestStream) scan(p []byte) (out []byte, err error) {
+func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
 		case l.inString:
 			l.inString, l.escaped = l.escaped || c != '"', !l.escaped && c == '\\'
-		case l.depth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
+		case l.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
-		case l.depth == 0 && (l.arrayClosed || c != '['):
+		case l.bracketDepth == 0 && (l.arrayClosed || c != '['):
 			return nil, errNotArray
-		case l.depth == 0:
-			l.depth++
+		case l.bracketDepth == 0:
+			l.bracketDepth++
 			continue
-		case l.depth == 1 && (c == ',' || c == ']'):
+		case l.bracketDepth == 1 && (c == ',' || c == ']'):
 			if out, err = l.flushElement(out); err != nil {
 				return nil, err
 			}
 			if c == ']' {
-				l.depth, l.arrayClosed = 0, true
+				l.bracketDepth, l.arrayClosed = 0, true
 			}
 			continue
 		case c == '"':
 			l.inString = true
 		case c == '{' || c == '[':
-			l.depth++
+			l.bracketDepth++
 		case c == '}' || c == ']':
-			if l.depth--; l.depth == 1 { // send without waiting for the comma
-				l.element = append(l.element, c)
+			if l.bracketDepth--; l.bracketDepth == 1 { // send without waiting for the comma
+				l.partialElement = append(l.partialElement, c)
 				if out, err = l.flushElement(out); err != nil {
 					return nil, err
 				}
 				continue
 			}
-			if l.depth == 0 {
+			if l.bracketDepth == 0 {
 				return nil, errNotArray
 			}
 		}
-		l.element = append(l.element, c)
+		l.partialElement = append(l.partialElement, c)
 	}
 	return out, nil
 }
@@ -99,8 +99,8 @@ func (l *requestStream) scan(p []byte) (out []byte, err error) {
 // flushElement appends the gRPC frame for the buffered array element to out, if
 // there is such an element.
 func (l *requestStream) flushElement(out []byte) ([]byte, error) {
-	text := bytes.TrimSpace(l.element)
-	if l.element = nil; len(text) == 0 {
+	text := bytes.TrimSpace(l.partialElement)
+	if l.partialElement = nil; len(text) == 0 {
 		return out, nil
 	}
 	return l.appendFrame(out, text)

@@ -84,7 +84,7 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 	var text []byte
 	if len(body) > 0 {
 		contentType := ""
-		memory := x.Reserve()
+		memory := x.NewReservation()
 		if text, contentType, err = c.decodeFrame(body, memory); err != nil {
 			x.Reply(decodeErrorReply(err))
 			return
@@ -153,7 +153,7 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 		return nil, "", filter.ErrNoMemory
 	}
 	if len(wire) > c.partSize && !c.rawResponse {
-		text, err := c.decodeLarge(wire, memory)
+		text, err := c.decodeLargeMessage(wire, memory)
 		return text, jsonContentType, err
 	}
 	whole := dynamicpb.NewMessage(c.method.Output())

@@ -15,7 +15,7 @@ func (c *transcodedCall) transcodeStreamingResponse(x *filter.Exchange) {
 	h := x.Response
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, c.streamContentType())
-	memory := x.Reserve()
+	memory := x.NewReservation()
 	if c.rawResponse { // the first message sets the content type
 		b, _, err := x.ReadBody(frameHeaderLen)
 		if err == nil && frameLength(b) <= c.maxResponseBytes {

@@ -115,21 +115,21 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 // A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
 // start in a body.
 type frameCounter struct {
-	begun     *atomic.Uint64
-	head      [5]byte
-	prefixLen int    // bytes received of the frame prefix
-	remaining uint32 // unread bytes of the current message
+	begun                 *atomic.Uint64
+	head                  [5]byte
+	prefixLen             int    // bytes received of the frame prefix
+	remainingMessageBytes uint32 // unread bytes of the current message
 }
 
-func (f *frameCounter) reset() { f.prefixLen, f.remaining = 0, 0 }
+func (f *frameCounter) reset() { f.prefixLen, f.remainingMessageBytes = 0, 0 }
 
 // Data counts the frames that start in body and returns body unchanged.
 func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 	begun := uint64(0)
 	for p := body; len(p) > 0; {
-		if f.remaining > 0 {
-			n := min(uint32(min(len(p), 1<<30)), f.remaining)
-			f.remaining -= n
+		if f.remainingMessageBytes > 0 {
+			n := min(uint32(min(len(p), 1<<30)), f.remainingMessageBytes)
+			f.remainingMessageBytes -= n
 			p = p[n:]
 			continue
 		}
@@ -140,7 +140,7 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		f.prefixLen += n
 		p = p[n:]
 		if f.prefixLen == len(f.head) {
-			f.remaining, f.prefixLen = binary.BigEndian.Uint32(f.head[1:]), 0
+			f.remainingMessageBytes, f.prefixLen = binary.BigEndian.Uint32(f.head[1:]), 0
 		}
 	}
 	if begun > 0 {

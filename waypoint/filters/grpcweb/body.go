@@ -14,16 +14,16 @@ var strictBase64 = base64.StdEncoding.Strict()
 // Clients may encode each message separately, so padding can occur in the
 // middle of the body.
 type requestDecoder struct {
-	pending []byte // an incomplete group of four characters
-	out     []byte
+	partialBase64Group []byte // an incomplete group of four characters
+	out                []byte
 }
 
 // Data decodes all complete base64 groups in p and keeps the remainder for the
 // next call.
 func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	d.out = d.out[:0]
-	if len(d.pending) > 0 { // copies only if a chunk split a group
-		p = append(d.pending, p...)
+	if len(d.partialBase64Group) > 0 { // copies only if a chunk split a group
+		p = append(d.partialBase64Group, p...)
 	}
 	alignedLen := len(p) / 4 * 4
 	if trailers != nil && alignedLen < len(p) {
@@ -40,7 +40,7 @@ func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error)
 		}
 		text = text[n:]
 	}
-	d.pending = append(d.pending[:0], p[alignedLen:]...)
+	d.partialBase64Group = append(d.partialBase64Group[:0], p[alignedLen:]...)
 	return d.out, nil
 }
 
@@ -54,10 +54,10 @@ type responseEncoder struct {
 	useBase64 bool
 	out       []byte
 
-	prefix    [5]byte // flags and length of the current frame
-	prefixLen int     // bytes received of prefix
-	remaining uint32  // unread bytes of the current message
-	pending   []byte  // up to two bytes not yet encoded
+	frameHeader           [5]byte // flags and length of the current frame
+	frameHeaderLen        int     // bytes received of prefix
+	remainingMessageBytes uint32  // unread bytes of the current message
+	unencodedBytes        []byte  // up to two bytes not yet encoded
 }
 
 // Data converts the chunk p to gRPC-Web. At the end of the body, it appends the
@@ -84,7 +84,7 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 	}
 	trailers.Reset()
 	// The size of trailers is limited.
-	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.prefix)))
+	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.frameHeader)))
 	if e.useBase64 {
 		e.out = base64.StdEncoding.AppendEncode(e.out, frame)
 	} else {
@@ -98,21 +98,21 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 func (e *responseEncoder) encodeFrames(p []byte) {
 	for len(p) > 0 {
 		var part []byte
-		if e.prefixLen < len(e.prefix) {
-			part = p[:min(len(p), len(e.prefix)-e.prefixLen)]
-			e.prefixLen += copy(e.prefix[e.prefixLen:], part)
-			e.remaining = binary.BigEndian.Uint32(e.prefix[1:])
+		if e.frameHeaderLen < len(e.frameHeader) {
+			part = p[:min(len(p), len(e.frameHeader)-e.frameHeaderLen)]
+			e.frameHeaderLen += copy(e.frameHeader[e.frameHeaderLen:], part)
+			e.remainingMessageBytes = binary.BigEndian.Uint32(e.frameHeader[1:])
 		} else {
-			part = p[:min(len(p), int(e.remaining))]
-			e.remaining -= uint32(len(part)) // at most e.remaining
+			part = p[:min(len(p), int(e.remainingMessageBytes))]
+			e.remainingMessageBytes -= uint32(len(part)) // at most e.remaining
 		}
 		p = p[len(part):]
-		e.pending = append(e.pending, part...)
-		n := len(e.pending) / 3 * 3
-		if e.prefixLen == len(e.prefix) && e.remaining == 0 {
-			n, e.prefixLen = len(e.pending), 0
+		e.unencodedBytes = append(e.unencodedBytes, part...)
+		n := len(e.unencodedBytes) / 3 * 3
+		if e.frameHeaderLen == len(e.frameHeader) && e.remainingMessageBytes == 0 {
+			n, e.frameHeaderLen = len(e.unencodedBytes), 0
 		}
-		e.out = base64.StdEncoding.AppendEncode(e.out, e.pending[:n])
-		e.pending = append(e.pending[:0], e.pending[n:]...)
+		e.out = base64.StdEncoding.AppendEncode(e.out, e.unencodedBytes[:n])
+		e.unencodedBytes = append(e.unencodedBytes[:0], e.unencodedBytes[n:]...)
 	}
 }

@@ -67,9 +67,9 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 
 // mutations holds the header mutations of the filter or of one level of the
 // route configuration.
-type mutations struct{ request, response []mutation }
+type mutationLists struct{ request, response []mutation }
 
-func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
+func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists, error) {
 	for _, field := range []struct {
 		name  string
 		isSet bool
@@ -89,7 +89,7 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutations, er
 		return nil, err
 	}
 	response, err := xdsvalue.CompileEach("mutations.response_mutations[%d].%w", m.GetResponseMutations(), compileEntry)
-	return &mutations{request, response}, err
+	return &mutationLists{request, response}, err
 }
 
 // A mutation is one change to the headers. If Value is nil, the mutation
@@ -179,7 +179,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 
 type httpFilter struct {
 	filter.Named
-	filterMutations  *mutations
+	filterMutations  *mutationLists
 	mostSpecificWins bool // most_specific_header_mutations_wins
 }
 
@@ -203,7 +203,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	applyMutations(f.filterMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
-		if m, ok := l.(*mutations); ok { // some levels only toggle the filter
+		if m, ok := l.(*mutationLists); ok { // some levels only toggle the filter
 			applyMutations(m.request, &x.Request.Fields, x.Record)
 		}
 	}
@@ -226,7 +226,7 @@ func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
 	x.Record.ResponseHeaders = x.Response // for %RESP(...)%
 	applyMutations(f.filterMutations.response, &x.Response.Fields, x.Record)
 	for _, l := range levels {
-		if m, ok := l.(*mutations); ok {
+		if m, ok := l.(*mutationLists); ok {
 			applyMutations(m.response, &x.Response.Fields, x.Record)
 		}
 	}

@@ -59,12 +59,12 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	})
 }
 
-type rules struct{ request, response []rule }
+type ruleLists struct{ request, response []rule }
 
 type rule struct {
 	header, cookie       string
 	onPresent, onMissing *metadataEntry // if nil, nothing is written
-	remove               bool
+	removeHeader         bool
 }
 
 // A metadataEntry specifies the metadata key that a rule writes and how its
@@ -78,21 +78,21 @@ type metadataEntry struct {
 	substitution   string
 }
 
-func compile(c *configv3.Config) (*rules, error) {
+func compile(c *configv3.Config) (*ruleLists, error) {
 	request, err := xdsvalue.CompileEach("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
 	}
 	response, err := xdsvalue.CompileEach("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
-	return &rules{request, response}, err
+	return &ruleLists{request, response}, err
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
-	r := rule{header: strings.ToLower(c.GetHeader()), cookie: c.GetCookie(), remove: c.GetRemove()}
+	r := rule{header: strings.ToLower(c.GetHeader()), cookie: c.GetCookie(), removeHeader: c.GetRemove()}
 	switch {
 	case (r.header == "") == (r.cookie == ""):
 		return r, errors.New("exactly one of header and cookie must be set")
-	case r.cookie != "" && r.remove:
+	case r.cookie != "" && r.removeHeader:
 		return r, errors.New("remove: a cookie cannot be removed")
 	case c.GetOnHeaderPresent() == nil && c.GetOnHeaderMissing() == nil:
 		return r, errors.New("on_header_present or on_header_missing is required")
@@ -133,7 +133,7 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 
 type httpFilter struct {
 	filter.Named
-	rules *rules
+	rules *ruleLists
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -158,7 +158,7 @@ func applyRules(all []rule, head *message.Head, metadata *filter.Metadata) {
 		case !present && r.onMissing != nil:
 			r.onMissing.write("", metadata)
 		}
-		if present && r.remove {
+		if present && r.removeHeader {
 			head.Fields.DelName(r.header)
 		}
 	}

@@ -35,7 +35,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		base += "ip_tagging."
 		f := &httpFilter{
 			Named: name, requestType: c.GetRequestType(), header: "x-envoy-ip-tags", appendTags: true,
-			noHit: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
+			untaggedRequests: stats.EnvoyCounter(base + "no_hit"), totalRequests: stats.EnvoyCounter(base + "total"),
 		}
 		if h := c.GetIpTagHeader(); h != nil {
 			f.header, f.appendTags = strings.ToLower(h.GetHeader()),
@@ -71,11 +71,11 @@ type ipTag struct {
 
 type httpFilter struct {
 	filter.Named
-	requestType  tagv3.IPTagging_RequestType
-	header       string
-	appendTags   bool // keep the header's existing value
-	tags         []ipTag
-	noHit, total *metrics.Counter
+	requestType                     tagv3.IPTagging_RequestType
+	header                          string
+	appendTags                      bool // keep the header's existing value
+	tags                            []ipTag
+	untaggedRequests, totalRequests *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -95,9 +95,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			}
 		}
 	}
-	f.total.Inc()
+	f.totalRequests.Inc()
 	if len(found) == 0 {
-		f.noHit.Inc()
+		f.untaggedRequests.Inc()
 	}
 	fields := &x.Request.Fields
 	existing, present := fields.Joined(f.header)

@@ -69,7 +69,7 @@ type ruleSet struct {
 	contentTypeRegex      route.NameMatcher
 	allowEmptyContentType bool
 
-	success, mismatched, noBody, invalidJSON *metrics.Counter
+	successCount, contentTypeMismatches, noBodyCount, invalidJSONCount *metrics.Counter
 }
 
 type rule struct {
@@ -83,8 +83,8 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 	}
 	s := &ruleSet{
 		contentTypes: c.GetAllowContentTypes(), allowEmptyContentType: c.GetAllowEmptyContentType(),
-		success: stats.EnvoyCounter(base + "success"), mismatched: stats.EnvoyCounter(base + "mismatched_content_type"),
-		noBody: stats.EnvoyCounter(base + "no_body"), invalidJSON: stats.EnvoyCounter(base + "invalid_json_body"),
+		successCount: stats.EnvoyCounter(base + "success"), contentTypeMismatches: stats.EnvoyCounter(base + "mismatched_content_type"),
+		noBodyCount: stats.EnvoyCounter(base + "no_body"), invalidJSONCount: stats.EnvoyCounter(base + "invalid_json_body"),
 	}
 	if len(s.contentTypes) == 0 {
 		s.contentTypes = []string{"application/json"}
@@ -146,7 +146,7 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	t := h.Fields.Value(header.ContentType)
 	if t == "" && !s.allowEmptyContentType ||
 		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
-		s.mismatched.Inc()
+		s.contentTypeMismatches.Inc()
 		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
 		return nil
 	}
@@ -161,13 +161,13 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	root := &structpb.Value{}
 	switch {
 	case len(body) == 0:
-		s.noBody.Inc()
+		s.noBodyCount.Inc()
 		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onMissing })
 	case !complete || protojson.Unmarshal(body, root) != nil:
-		s.invalidJSON.Inc()
+		s.invalidJSONCount.Inc()
 		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
 	default:
-		s.success.Inc()
+		s.successCount.Inc()
 		for i := range s.rules {
 			w.applyRule(&s.rules[i], root)
 		}

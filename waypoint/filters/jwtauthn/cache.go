@@ -15,7 +15,7 @@ import (
 // configuration: fetched keys and verified tokens.
 type sharedState struct {
 	clusters   *cluster.Manager
-	services   *callout.OutageTracker
+	outages    *callout.OutageTracker
 	tokenCache tokenCache
 	// lastProviderID counts the compiled providers, and so gives each one a
 	// unique ID.
@@ -28,7 +28,7 @@ type sharedState struct {
 // With async_fetch, a new fetcher starts fetching immediately.
 func (m *sharedState) fetcherFor(s jwksSource) *jwksFetcher {
 	r, _ := m.fetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
-		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, services: m.services}
+		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, outages: m.outages}
 		if s.asyncFetch {
 			r.scheduleFetch(0)
 		}

@@ -11,7 +11,7 @@ import (
 // failureReason returns the cause and the explanation of status s for the
 // failure log. The explanation quotes claims of the token, which are
 // unverified.
-func (c *requestCheck) failureReason(s verifyStatus) (failures.Cause, string) {
+func (c *requestVerification) failureReason(s verifyStatus) (failures.Cause, string) {
 	if c.jwksFailure != "" && (s == statusFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
 		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailure+"; "+c.describeIssuer(), "; ")
 	}
@@ -32,7 +32,7 @@ func (c *requestCheck) failureReason(s verifyStatus) (failures.Cause, string) {
 	return failures.TokenRefused, reason
 }
 
-func (c *requestCheck) describeIssuer() string {
+func (c *requestVerification) describeIssuer() string {
 	if c.lastClaims == nil || c.lastClaims.issuer == "" {
 		return ""
 	}

@@ -40,7 +40,7 @@ func TestFailureReason(t *testing.T) {
 		// A different token, whose provider has keys.
 		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
-		cause, got := (&requestCheck{lastClaims: tt.about, jwksFailure: tt.unfetched}).failureReason(tt.status)
+		cause, got := (&requestVerification{lastClaims: tt.about, jwksFailure: tt.unfetched}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
 			got = "keys: " + got
 		} else if cause != failures.TokenRefused {

@@ -63,7 +63,7 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // HTTP returns the compiler for the JWT authentication filter. All filters that
 // it creates share fetched keys and the cache of verified tokens.
 func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
-	m := &sharedState{clusters: o.Clusters, services: o.Services}
+	m := &sharedState{clusters: o.Clusters, outages: o.Outages}
 	out := filter.NewStatsCompiler(
 		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
 			return compileFilter(base, name, c, o.Stats, m)
@@ -82,18 +82,18 @@ type httpFilter struct {
 	shared   *sharedState
 	counters *filterCounters
 
-	providers     map[string]*provider
-	soleProvider  *provider      // nil unless there is exactly one provider
-	locations     tokenLocations // token locations of all providers
-	outputHeaders []string       // headers that are set from tokens
+	providers           map[string]*provider
+	soleProvider        *provider      // nil unless there is exactly one provider
+	tokenLocations      tokenLocations // token locations of all providers
+	tokenDerivedHeaders []string       // headers that are set from tokens
 
-	rules                []requirementRule
-	requirementsByName   map[string]*requirement // requirement_map
-	requirementNames     string                  // sorted and comma-separated, for errors
-	requirementsByState  map[string]*requirement // filter_state_rules
-	filterStateKey       string                  // selects an entry of requirementsByState
-	bypassPreflight      bool
-	stripFailureResponse bool // strip_failure_response
+	rules                     []requirementRule
+	requirementsByName        map[string]*requirement // requirement_map
+	requirementNames          string                  // sorted and comma-separated, for errors
+	requirementsByFilterState map[string]*requirement // filter_state_rules
+	filterStateKey            string                  // selects an entry of requirementsByState
+	bypassPreflight           bool
+	stripFailureResponse      bool // strip_failure_response
 }
 
 // A requirementRule is a compiled RequirementRule.
@@ -112,7 +112,7 @@ func compileFilter(
 	f := &httpFilter{
 		Named: name, shared: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
-		requirementsByName: map[string]*requirement{}, requirementsByState: map[string]*requirement{},
+		requirementsByName: map[string]*requirement{}, requirementsByFilterState: map[string]*requirement{},
 		filterStateKey:   c.GetFilterStateRules().GetName(),
 		requirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
 		bypassPreflight:  c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
@@ -125,7 +125,7 @@ func compileFilter(
 		all  map[string]*jwtv3.JwtRequirement
 	}{
 		"requirement_map":             {f.requirementsByName, c.GetRequirementMap()},
-		"filter_state_rules.requires": {f.requirementsByState, c.GetFilterStateRules().GetRequires()},
+		"filter_state_rules.requires": {f.requirementsByFilterState, c.GetFilterStateRules().GetRequires()},
 	} {
 		for name, r := range from.all {
 			compiled, err := f.compileRequirement(r)
@@ -154,15 +154,15 @@ func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 			f.NoteList = append(f.NoteList, fmt.Sprintf("providers[%q].%s", name, n))
 		}
 		f.providers[name] = p
-		f.outputHeaders = append(f.outputHeaders, p.output.headerNames...)
+		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimOutput.headerNames...)
 		configs = append(configs, all[name])
 		if len(all) == 1 {
 			f.soleProvider = p
 		}
 	}
-	f.locations = newTokenLocations(configs...)
-	slices.Sort(f.outputHeaders)
-	f.outputHeaders = slices.Compact(f.outputHeaders)
+	f.tokenLocations = newTokenLocations(configs...)
+	slices.Sort(f.tokenDerivedHeaders)
+	f.tokenDerivedHeaders = slices.Compact(f.tokenDerivedHeaders)
 	return nil
 }
 
@@ -190,7 +190,7 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 }
 
 // A requestCheck holds the state of the JWT verification of one request.
-type requestCheck struct {
+type requestVerification struct {
 	exchange      *filter.Exchange
 	filter        *httpFilter
 	now           time.Time
@@ -210,7 +210,7 @@ type requestCheck struct {
 // Request verifies the tokens that the request is required to have, and sends a
 // local reply if the requirement is not met.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	f.removeOutputHeaders(x)
+	f.removeTokenDerivedHeaders(x)
 	if f.bypassPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
 		f.counters.preflightBypassed.Inc()
 		f.counters.allowed.Inc()
@@ -233,7 +233,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	// Use the request's start time, so that checking the request again later
 	// gives the same result.
-	c := &requestCheck{exchange: x, filter: f, now: x.Record.Start}
+	c := &requestVerification{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
 	switch s := r.evaluate(c); {
@@ -275,7 +275,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 	}
 	if f.filterStateKey != "" {
 		if v, ok := x.FilterState(f.filterStateKey); ok {
-			return f.requirementsByState[v], nil
+			return f.requirementsByFilterState[v], nil
 		}
 	}
 	return nil, nil
@@ -284,10 +284,10 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 // removeOutputHeaders removes the request headers that only tokens may set,
 // even if the route requires no token. If any were present, it clears the
 // route, which may have been selected by a forged claim header.
-func (f *httpFilter) removeOutputHeaders(x *filter.Exchange) {
+func (f *httpFilter) removeTokenDerivedHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields
 	before := fields.Len()
-	for _, name := range f.outputHeaders {
+	for _, name := range f.tokenDerivedHeaders {
 		fields.DelName(name)
 	}
 	if fields.Len() < before {

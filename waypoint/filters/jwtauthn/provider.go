@@ -39,7 +39,7 @@ type provider struct {
 	fetcher   *jwksFetcher // nil if the keys are local
 
 	forwardToken                       bool
-	output                             claimOutput
+	claimOutput                        claimOutput
 	clearRoute                         bool
 	payloadMetadataKey                 string // empty if the payload is not stored
 	headerMetadataKey, failedStatusKey string // metadata keys; empty if not stored
@@ -89,7 +89,7 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 		}
 		p.subjects = &names
 	}
-	p.output, notes = newClaimOutput(c)
+	p.claimOutput, notes = newClaimOutput(c)
 	switch keys := c.GetJwksSourceSpecifier().(type) {
 	case *jwtv3.JwtProvider_RemoteJwks:
 		s, err := newJWKSSource(keys.RemoteJwks)
@@ -131,7 +131,7 @@ type verifiedToken struct {
 // verifyToken verifies the token f from the request of c, using the token cache
 // if possible. If wanted is non-nil, it replaces the provider's audiences. The
 // returned token is nil unless the status is statusValid.
-func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audienceList) (*verifiedToken, verifyStatus) {
+func (p *provider) verifyToken(c *requestVerification, f *extractedToken, audiences audienceList) (*verifiedToken, verifyStatus) {
 	a := c.filter.shared.tokenCache.get(p.id, f.raw)
 	c.filter.counters.recordCacheLookup(a != nil)
 	var t *parsedToken
@@ -146,7 +146,7 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 		}
 		c.lastClaims = &t.registeredClaims
 	}
-	if s := p.validateClaims(c, f, c.lastClaims, wanted); s != statusValid {
+	if s := p.validateClaims(c, f, c.lastClaims, audiences); s != statusValid {
 		return nil, s
 	}
 	set, s := p.currentKeys(c)
@@ -162,7 +162,7 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 		}
 	}
 	if s = set.verify(t); s == statusUnknownKey && p.fetcher != nil {
-		if set, s = p.newerKeys(c, set); s == statusValid {
+		if set, s = p.refetchKeys(c, set); s == statusValid {
 			s = set.verify(t)
 		}
 	}
@@ -181,7 +181,7 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 // the provider's settings. It runs on every use of a token, even a cached one.
 // If wanted is non-nil, it replaces the provider's audiences.
 func (p *provider) validateClaims(
-	c *requestCheck, f *extractedToken, t *registeredClaims, wanted audienceList,
+	c *requestVerification, f *extractedToken, t *registeredClaims, audiences audienceList,
 ) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
@@ -190,11 +190,11 @@ func (p *provider) validateClaims(
 	if s := t.checkTimes(now, p.clockSkewSeconds); s != statusValid {
 		return s
 	}
-	if wanted == nil {
-		wanted = p.audiences
+	if audiences == nil {
+		audiences = p.audiences
 	}
 	switch {
-	case !wanted.allowsAny(t.audiences):
+	case !audiences.allowsAny(t.audiences):
 		return statusWrongAudience
 	case p.subjects != nil && !p.subjects.Match(t.subject):
 		return statusVerificationFailed
@@ -208,7 +208,7 @@ func (p *provider) validateClaims(
 	return statusValid
 }
 
-func (p *provider) currentKeys(c *requestCheck) (*keySet, verifyStatus) {
+func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
 	if p.fetcher == nil {
 		if p.localKeys == nil {
 			return nil, statusNoValidKeys
@@ -225,8 +225,8 @@ func (p *provider) currentKeys(c *requestCheck) (*keySet, verifyStatus) {
 
 // newerKeys returns a key set that is newer than set, fetching one if that is
 // allowed. If there is none, it returns statusUnknownKey.
-func (p *provider) newerKeys(c *requestCheck, set *keySet) (*keySet, verifyStatus) {
-	newer, err := p.fetcher.newerKeys(c.exchange, set, c.now, c.filter.counters)
+func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, verifyStatus) {
+	newer, err := p.fetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
 		return nil, statusUnknownKey
 	}
@@ -235,7 +235,7 @@ func (p *provider) newerKeys(c *requestCheck, set *keySet) (*keySet, verifyStatu
 
 // recordFetchResult converts the error of a JWKS fetch to a status. It also
 // records in c whether the client disconnected during the fetch.
-func (c *requestCheck) recordFetchResult(err error) verifyStatus {
+func (c *requestVerification) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
 	}
@@ -247,13 +247,13 @@ func (c *requestCheck) recordFetchResult(err error) verifyStatus {
 // has verified, and estimates their size for the cache.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, raw: t.raw, verifiedBy: set}
-	a.headers, a.invalidHeader = p.output.buildHeaders(t)
+	a.headers, a.invalidHeader = p.claimOutput.buildHeaders(t)
 	a.size = tokenOverheadBytes + len(t.raw)
 	for _, h := range a.headers {
 		a.size += len(h)
 	}
 	if p.payloadMetadataKey != "" {
-		a.payloadMetadata = structpb.NewStructValue(p.output.normalizeClaims(t.claims))
+		a.payloadMetadata = structpb.NewStructValue(p.claimOutput.normalizeClaims(t.claims))
 		a.size += estimateValueSize(a.payloadMetadata)
 	}
 	if p.headerMetadataKey != "" {
@@ -266,7 +266,7 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // applyToRequest adds the headers and metadata of the verified token a to the
 // request. Unless the provider forwards tokens, it also removes the token from
 // its location f.
-func (p *provider) applyToRequest(c *requestCheck, f *extractedToken, a *verifiedToken) {
+func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
 	c.invalidHeader = cmp.Or(c.invalidHeader, a.invalidHeader)
 	for i := 0; i < len(a.headers); i += 2 {
@@ -288,8 +288,8 @@ func (p *provider) applyToRequest(c *requestCheck, f *extractedToken, a *verifie
 
 // removeOutputHeaders removes from h the headers that only this provider's
 // tokens may set.
-func (p *provider) removeOutputHeaders(h *message.Head) {
-	for _, name := range p.output.headerNames {
+func (p *provider) removeTokenDerivedHeaders(h *message.Head) {
+	for _, name := range p.claimOutput.headerNames {
 		h.Fields.DelName(name)
 	}
 }

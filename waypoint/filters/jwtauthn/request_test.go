@@ -16,7 +16,7 @@ import (
 )
 
 // wantCounters checks that the filter's nonzero counters in stats equal want.
-func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
+func checkCounters(t *testing.T, stats *metrics.Stats, want string) {
 	t.Helper()
 	var all []string
 	for _, name := range []string{
@@ -79,7 +79,7 @@ func TestCounters(t *testing.T) {
 			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
 			t.Errorf("%+v: %q", c, got)
 		}
-		wantCounters(t, w.stats, c.want)
+		checkCounters(t, w.stats, c.want)
 	}
 }
 

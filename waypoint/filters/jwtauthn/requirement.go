@@ -102,7 +102,7 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r require
 
 // evaluate returns statusValid if the request of c meets the requirement.
 // Otherwise it returns the failure status that Envoy would report.
-func (r *requirement) evaluate(c *requestCheck) verifyStatus {
+func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
 		return r.evaluateProvider(c)
@@ -124,7 +124,7 @@ func (r *requirement) evaluate(c *requestCheck) verifyStatus {
 // If all children fail, it returns the most specific status. An invalid token
 // takes precedence over an unknown issuer, which takes precedence over a
 // missing token.
-func (r *requirement) evaluateAny(c *requestCheck) verifyStatus {
+func (r *requirement) evaluateAny(c *requestVerification) verifyStatus {
 	worst := statusMissing
 	for i := range r.children {
 		s := r.children[i].evaluate(c)
@@ -148,9 +148,9 @@ const typicalMaxTokens = 4
 // evaluateProvider requires a valid token from r.provider. All tokens in the
 // provider's locations must be valid, because the upstream might otherwise use
 // an invalid one.
-func (r *requirement) evaluateProvider(c *requestCheck) verifyStatus {
+func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
 	p := r.provider
-	p.removeOutputHeaders(c.exchange.Request)
+	p.removeTokenDerivedHeaders(c.exchange.Request)
 	var list [typicalMaxTokens]extractedToken
 	tokens := p.locations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
@@ -168,9 +168,9 @@ func (r *requirement) evaluateProvider(c *requestCheck) verifyStatus {
 
 // evaluateIfPresent verifies the tokens that the request has in any provider's
 // locations. It succeeds if there are no tokens.
-func (r *requirement) evaluateIfPresent(c *requestCheck) verifyStatus {
+func (r *requirement) evaluateIfPresent(c *requestVerification) verifyStatus {
 	var list [typicalMaxTokens]extractedToken
-	tokens := c.filter.locations.findTokens(c.exchange.Request, list[:0])
+	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
 		return statusValid
 	}
@@ -223,7 +223,7 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 
 // recordFailure writes s to the dynamic metadata if p sets
 // failed_status_in_metadata, and returns s. p may be nil.
-func (c *requestCheck) recordFailure(p *provider, s verifyStatus) verifyStatus {
+func (c *requestVerification) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusKey != "" {
 		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey,
 			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{

@@ -154,12 +154,12 @@ func TestCachedTokenSize(t *testing.T) {
 		`,"header_in_metadata":"h"`:                                        3*160 + len("alg"+"HS256"+"kid"+"HS256"),
 	} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
-		wantOutcome(t, f, bearerHeader(token), "")
+		checkFilterOutcome(t, f, bearerHeader(token), "")
 		kept := f.shared.tokenCache.get(f.soleProvider.id, token)
 		if want := 512 + len(token) + more; kept == nil || kept.size != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
-		wantOutcome(t, f, bearerHeader(token), "")
+		checkFilterOutcome(t, f, bearerHeader(token), "")
 		if f.shared.tokenCache.get(f.soleProvider.id, token) != kept {
 			t.Errorf("%s: it was verified again", fields)
 		}

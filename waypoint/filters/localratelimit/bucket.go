@@ -18,7 +18,7 @@ type bucketConfig struct {
 	maxTokens float64
 	// rate is the number of tokens added per nanosecond. Tokens are added
 	// continuously, not at the end of each fill_interval.
-	rate float64
+	tokensPerNanosecond float64
 }
 
 func newBucketConfig(c *typev3.TokenBucket) (bucketConfig, error) {
@@ -26,8 +26,8 @@ func newBucketConfig(c *typev3.TokenBucket) (bucketConfig, error) {
 	if interval < minFillInterval {
 		return bucketConfig{}, errors.New("token_bucket.fill_interval: must be at least 50ms")
 	}
-	perFill := float64(xdsvalue.Or(c.GetTokensPerFill(), 1))
-	return bucketConfig{maxTokens: float64(c.GetMaxTokens()), rate: perFill / float64(interval)}, nil
+	perFill := float64(xdsvalue.ValueOr(c.GetTokensPerFill(), 1))
+	return bucketConfig{maxTokens: float64(c.GetMaxTokens()), tokensPerNanosecond: perFill / float64(interval)}, nil
 }
 
 // A bucket is a token bucket. It starts full, and a request that finds no token
@@ -66,7 +66,7 @@ func (b *bucket) take(n float64, now time.Duration) bool {
 // must hold b.mu.
 func (b *bucket) refill(now time.Duration) {
 	if now > b.lastRefill {
-		b.tokens = min(b.tokens+float64(now-b.lastRefill)*b.rate, b.maxTokens)
+		b.tokens = min(b.tokens+float64(now-b.lastRefill)*b.tokensPerNanosecond, b.maxTokens)
 		b.lastRefill = now
 	}
 }
@@ -80,7 +80,7 @@ func (b *bucket) peek(now time.Duration) (remaining uint64, seconds int64) {
 	if remaining = uint64(b.tokens + tokenEpsilon); remaining > 0 {
 		return remaining, 0
 	}
-	next := time.Duration((1 - b.tokens) / b.rate)
+	next := time.Duration((1 - b.tokens) / b.tokensPerNanosecond)
 	return 0, int64((next + time.Second - 1) / time.Second)
 }
 

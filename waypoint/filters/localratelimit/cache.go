@@ -32,17 +32,17 @@ type limiterSet struct {
 	byKey          map[limiterKey]*limiter
 	sweepThreshold int // size that triggers the next sweep
 
-	connBytes atomic.Int64 // memory used by per-connection limiters
+	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
 	// connBytesLimit is the value of connBytes above which limiters are
 	// evicted. Zero means maxConnBytes.
-	connBytesLimit atomic.Int64
+	evictionThresholdBytes atomic.Int64
 }
 
 // A limiterKey identifies the filter chain, and optionally the connection,
 // whose requests a limiter counts.
 type limiterKey struct {
-	chain  string
-	connID uint64 // 0 for all connections
+	filterChain string
+	connID      uint64 // 0 for all connections
 }
 
 const (
@@ -57,7 +57,7 @@ const (
 	// set. Above this limit, some limiters are evicted and later start with
 	// full buckets. It is enough for 30,000 connections with one bucket each,
 	// or for 1,000 connections with 150 buckets each.
-	maxConnBytes = 16 << 20
+	maxConnLimiterBytes = 16 << 20
 )
 
 func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
@@ -77,7 +77,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	}
 	var total *atomic.Int64
 	if w.connID != 0 {
-		total = &p.connBytes
+		total = &p.connLimiterBytes
 	}
 	l = newLimiter(config, now, total)
 	p.byKey[w] = l
@@ -102,7 +102,7 @@ func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
-			if p.connBytes.Load() <= maxConnBytes/4*3 {
+			if p.connLimiterBytes.Load() <= maxConnLimiterBytes/4*3 {
 				break
 			}
 		}
@@ -110,9 +110,9 @@ func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 	p.sweepThreshold = 2 * len(p.byKey)
 	// A single connection can exceed maxConnBytes. Raising the limit avoids a
 	// sweep on each of its requests.
-	p.connBytesLimit.Store(max(maxConnBytes, p.connBytes.Load()/4*5))
+	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))
 }
 
 func (p *limiterSet) isOverBudget() bool {
-	return p.connBytes.Load() > max(p.connBytesLimit.Load(), maxConnBytes)
+	return p.connLimiterBytes.Load() > max(p.evictionThresholdBytes.Load(), maxConnLimiterBytes)
 }

@@ -18,7 +18,7 @@ func perConnectionConfig(n int) string {
 			`{"entries":[{"key":"path","value":"/%d"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}},`, i)
 	}
 	b.WriteString(`{"entries":[{"key":"user"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}}`)
-	return twoTokenBucket + `,` + alwaysEnforced +
+	return twoTokenBucket + `,` + alwaysEnforcedJSON +
 		`,"local_rate_limit_per_downstream_connection":true,"max_dynamic_descriptors":1000,"descriptors":[` +
 		b.String() + `],"rate_limits":` + rateLimitsConfig
 }
@@ -49,10 +49,10 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		for user := range 500 {
 			sendRequests(1, f, requestFromConn(id+1, "x-user", fmt.Sprint(user)))
 		}
-		w.expect(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
+		w.expectEqual(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
 	}
-	if used, counted := heapAlloc()-before, f.settings.limiters.connBytes.Load(); used > 2*maxConnBytes ||
-		counted > maxConnBytes || counted < maxConnBytes/2 {
+	if used, counted := heapAlloc()-before, f.settings.limiters.connLimiterBytes.Load(); used > 2*maxConnLimiterBytes ||
+		counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
 		t.Errorf("300 connections with 500 users each take %d bytes, and %d are counted", used, counted)
 	}
 	runtime.KeepAlive(f)

@@ -85,7 +85,7 @@ func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uin
 		if err != nil {
 			return nil, err
 		}
-		if routeSettings.limitConfig.defaultConfig == nil { // as in Envoy
+		if routeSettings.limitConfig.defaultBucketConfig == nil { // as in Envoy
 			return nil, errors.New("token_bucket: is required in per-route configuration")
 		}
 		return routeSettings, nil
@@ -102,14 +102,14 @@ type settings struct {
 	enabled, enforced callout.Fraction // 0% by default, as in Envoy
 	perConnection     bool
 
-	rateLimits []route.RateLimit // if empty, the route's rate_limits apply
-	stage      uint32
-	hostLimits route.HostLimitMode
+	rateLimits           []route.RateLimit // if empty, the route's rate_limits apply
+	stage                uint32
+	virtualHostLimitMode route.HostLimitMode
 
-	status                           int
+	rejectionStatus                  int
 	grpcStatus                       telemetry.GRPCStatus
 	responseHeaders                  route.HeaderOps // response_headers_to_add
-	unenforcedHeaders                route.HeaderOps // request_headers_to_add_when_not_enforced
+	headersWhenNotEnforced           route.HeaderOps // request_headers_to_add_when_not_enforced
 	sendLimitHeaders, sendRetryAfter bool
 
 	// These fields are the filter's counters.
@@ -128,7 +128,7 @@ func (s *sharedState) compile(location string, c *localv3.LocalRateLimit) (*sett
 		enabled:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}),
 		enforced:      callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
 		perConnection: c.GetLocalRateLimitPerDownstreamConnection(),
-		stage:         c.GetStage(), status: http.StatusTooManyRequests,
+		stage:         c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
 		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
 		sendRetryAfter:   c.GetEnableRetryAfterHeader(),
 		enabledCount:     counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"),
@@ -136,16 +136,16 @@ func (s *sharedState) compile(location string, c *localv3.LocalRateLimit) (*sett
 		shadowCount:   counter("shadow_mode"),
 	}
 	if code := c.GetStatus().GetCode(); code >= http.StatusBadRequest {
-		out.status = int(code)
+		out.rejectionStatus = int(code)
 	}
 	if c.GetRateLimitedAsResourceExhausted() {
 		out.grpcStatus = telemetry.GRPC(8)
 	}
 	switch c.GetVhRateLimits() {
 	case ratelimitv3.VhRateLimitsOptions_INCLUDE:
-		out.hostLimits = route.HostLimitsInclude
+		out.virtualHostLimitMode = route.HostLimitsInclude
 	case ratelimitv3.VhRateLimitsOptions_IGNORE:
-		out.hostLimits = route.HostLimitsIgnore
+		out.virtualHostLimitMode = route.HostLimitsIgnore
 	}
 	var err error
 	if out.limitConfig, err = newLimitConfig(c); err != nil {
@@ -176,7 +176,7 @@ func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Op
 		o); err != nil {
 		return err
 	}
-	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers",
+	s.headersWhenNotEnforced, notes[2], err = route.CompileHeaders("request_headers",
 		c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
 		s.NoteList = append(s.NoteList, n...)
@@ -187,15 +187,15 @@ func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Op
 func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	const defaultMaxDynamic = 20 // Envoy's default max_dynamic_descriptors
 	p := &limitConfig{
-		maxDynamicBuckets:    xdsvalue.Or(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
-		alwaysConsumeDefault: xdsvalue.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true),
+		maxDynamicBuckets:    xdsvalue.ValueOr(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
+		alwaysConsumeDefault: xdsvalue.ValueOr(c.GetAlwaysConsumeDefaultTokenBucket(), true),
 	}
 	if b := c.GetTokenBucket(); b != nil {
 		all, err := newBucketConfig(b)
 		if err != nil {
 			return nil, err
 		}
-		p.defaultConfig = &all
+		p.defaultBucketConfig = &all
 	}
 	return p, p.addLimits(c.GetDescriptors())
 }
@@ -231,16 +231,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	s.enabledCount.Inc()
 	now := f.now()
-	w := limiterKey{chain: x.Record.FilterChain}
+	w := limiterKey{filterChain: x.Record.FilterChain}
 	if s.perConnection {
 		w.connID = x.Conn.ID
 	}
-	v := s.limiters.limiterFor(w, s.limitConfig, now).take(s.descriptors(x), now)
+	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.descriptors(x), now)
 	if v.bucket != nil &&
-		(v.headers == route.LimitHeadersOn || v.headers == route.LimitHeadersDefault && s.sendLimitHeaders) {
+		(v.headerMode == route.LimitHeadersOn || v.headerMode == route.LimitHeadersDefault && s.sendLimitHeaders) {
 		x.SetLocal(f, v.bucket)
 	}
-	if !v.limited && !v.shadow {
+	if !v.limited && !v.shadowLimited {
 		s.okCount.Inc()
 		return filter.Continue
 	}
@@ -250,12 +250,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	if !s.enforced.SampleWith(f.randN) {
-		s.unenforcedHeaders.Apply(x.Request, x.Record)
+		s.headersWhenNotEnforced.Apply(x.Request, x.Record)
 		return filter.Continue
 	}
 	s.enforcedCount.Inc()
 	return x.Reply(filter.Reply{
-		Status: s.status, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited",
+		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited",
 		Flag:    telemetry.FlagRateLimited,
 		Headers: s.replyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
 	})
@@ -278,7 +278,7 @@ func (s *settings) descriptors(x *filter.Exchange) (list []route.Descriptor) {
 	}
 	r, _ := x.Route()
 	matched, _ := r.(*route.Route)
-	routeLimits, host := matched.RateLimits(s.hostLimits)
+	routeLimits, host := matched.RateLimits(s.virtualHostLimitMode)
 	for _, limits := range [2][]route.RateLimit{routeLimits, host} {
 		for i := range limits {
 			if l := &limits[i]; l.Stage == s.stage && l.DisableKey == "" {
@@ -294,7 +294,7 @@ func (s *settings) descriptors(x *filter.Exchange) (list []route.Descriptor) {
 // request and may be nil.
 func (s *settings) replyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
 	list := s.responseHeaders.HeaderPairs(x.Record)
-	if !s.sendRetryAfter || s.status != http.StatusTooManyRequests || b == nil {
+	if !s.sendRetryAfter || s.rejectionStatus != http.StatusTooManyRequests || b == nil {
 		return list
 	}
 	_, seconds := b.peek(now)

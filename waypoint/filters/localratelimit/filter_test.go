@@ -24,7 +24,7 @@ import (
 const (
 	filterName = "envoy.filters.http.local_ratelimit"
 	// alwaysEnforced sets filter_enabled and filter_enforced to 100%.
-	alwaysEnforced = `"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":100}}`
+	alwaysEnforcedJSON = `"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":100}}`
 	// twoTokenBucket configures a bucket of two tokens that gains one token
 	// every 30 seconds.
 	twoTokenBucket = `"token_bucket":{"max_tokens":2,"tokens_per_fill":2,"fill_interval":"60s"}`
@@ -32,7 +32,7 @@ const (
 
 // A fixture compiles filters that use a manually advanced clock and scripted
 // random numbers.
-type fixture struct {
+type rateLimitFixture struct {
 	t            testing.TB
 	compiler     filter.Compiler[filter.HTTP]
 	stats        *metrics.Stats
@@ -40,8 +40,8 @@ type fixture struct {
 	randomValues []uint64
 }
 
-func newFixture(t testing.TB) *fixture {
-	w := &fixture{t: t, stats: metrics.NewStats()}
+func newFixture(t testing.TB) *rateLimitFixture {
+	w := &rateLimitFixture{t: t, stats: metrics.NewStats()}
 	w.compiler = newCompiler(deps.Deps{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
 		d := w.randomValues[0]
 		w.randomValues = w.randomValues[1:]
@@ -50,13 +50,13 @@ func newFixture(t testing.TB) *fixture {
 	return w
 }
 
-func (w *fixture) buildFilter(config string) *httpFilter {
+func (w *rateLimitFixture) buildFilter(config string) *httpFilter {
 	w.t.Helper()
 	return MustCompile(w.t, w.compiler, filterName,
 		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`)).(*httpFilter)
 }
 
-func (w *fixture) buildRouteConfig(place, config string) any {
+func (w *rateLimitFixture) buildRouteConfig(place, config string) any {
 	w.t.Helper()
 	r, err := w.compiler.NewRouteAt(place,
 		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
@@ -107,14 +107,14 @@ func sendRequests(n int, f *httpFilter, x func() *filter.Exchange) string {
 
 func defaultRequest() *filter.Exchange { return newRequest("a") }
 
-func (w *fixture) expect(got, want string) {
+func (w *rateLimitFixture) expectEqual(got, want string) {
 	w.t.Helper()
 	if got != want {
 		w.t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-func (w *fixture) expectCounters(want map[string]uint64) {
+func (w *rateLimitFixture) expectCounters(want map[string]uint64) {
 	w.t.Helper()
 	for name, n := range want {
 		if got, _ := w.stats.Lookup("limit.http_local_rate_limit." + name); got != n {
@@ -125,14 +125,14 @@ func (w *fixture) expectCounters(want map[string]uint64) {
 
 func TestBucketLimitsAndRefills(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
-	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
 	w.now += 29 * time.Second
-	w.expect(sendRequests(1, f, defaultRequest), "429")
+	w.expectEqual(sendRequests(1, f, defaultRequest), "429")
 	w.now += time.Second
-	w.expect(sendRequests(2, f, defaultRequest), "200 429")
+	w.expectEqual(sendRequests(2, f, defaultRequest), "200 429")
 	w.now += time.Hour // tokens are capped at max_tokens
-	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
 	w.expectCounters(map[string]uint64{"enabled": 9, "ok": 5, "rate_limited": 4, "enforced": 4, "shadow_mode": 0})
 
 	x := defaultRequest()
@@ -149,9 +149,9 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 // filter_enabled, or without a bucket.
 func TestDefaultsLimitNothing(t *testing.T) {
 	w := newFixture(t)
-	w.expect(sendRequests(3, w.buildFilter(twoTokenBucket), defaultRequest), "200 200 200")
+	w.expectEqual(sendRequests(3, w.buildFilter(twoTokenBucket), defaultRequest), "200 200 200")
 	w.expectCounters(map[string]uint64{"enabled": 0})
-	w.expect(sendRequests(3, w.buildFilter(alwaysEnforced), defaultRequest), "200 200 200")
+	w.expectEqual(sendRequests(3, w.buildFilter(alwaysEnforcedJSON), defaultRequest), "200 200 200")
 	w.expectCounters(map[string]uint64{"enabled": 3, "ok": 3})
 }
 
@@ -169,22 +169,22 @@ func TestNotEnforced(t *testing.T) {
 	if v, _ := x.Request.Get("x-limited"); v != "yes" {
 		t.Errorf("x-limited is %q", v)
 	}
-	w.expect(sendRequests(1, f, defaultRequest), "429")
+	w.expectEqual(sendRequests(1, f, defaultRequest), "429")
 	w.expectCounters(map[string]uint64{"rate_limited": 2, "enforced": 1})
 }
 
 func TestCustomLocalReply(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced +
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON +
 		`,"status":{"code":503},"rate_limited_as_resource_exhausted":true,
 		"response_headers_to_add":[{"append":false,"header":{"key":"x-local-rate-limit","value":"%REQ(:method)%"}}]`)
-	w.expect(sendRequests(3, f, defaultRequest), "200 200 503 x-local-rate-limit=GET")
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 503 x-local-rate-limit=GET")
 	x := defaultRequest()
 	f.Request(x)
 	if code, ok := x.TakeReply().GRPCStatus.Code(); !ok || code != 8 {
 		t.Errorf("gRPC status %d", code)
 	}
-	w.expect(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforced+`,"status":{"code":302}`), defaultRequest),
+	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`), defaultRequest),
 		// A status below 400 is ignored. The new filter shares the empty
 		// bucket.
 		"429")
@@ -192,10 +192,10 @@ func TestCustomLocalReply(t *testing.T) {
 
 func TestRateLimitHeaders(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced +
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON +
 		`,"enable_x_ratelimit_headers":"DRAFT_VERSION_03","enable_retry_after_header":true`)
 	const limit = "x-ratelimit-limit=2 x-ratelimit-remaining="
-	w.expect(sendRequests(3, f, defaultRequest), "200 "+limit+"1 x-ratelimit-reset=0 200 "+limit+
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 "+limit+"1 x-ratelimit-reset=0 200 "+limit+
 		"0 x-ratelimit-reset=30 429 retry-after=30 "+limit+"0 x-ratelimit-reset=30")
 }
 
@@ -203,16 +203,16 @@ func TestRateLimitHeaders(t *testing.T) {
 // buckets even though they share a filter instance.
 func TestBucketsArePerFilterChain(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
-	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
-	w.expect(sendRequests(3, f, func() *filter.Exchange { return newRequest("b") }), "200 200 429")
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
+	w.expectEqual(sendRequests(3, f, func() *filter.Exchange { return newRequest("b") }), "200 200 429")
 }
 
 func TestBucketsArePerConnection(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced + `,"local_rate_limit_per_downstream_connection":true`)
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON + `,"local_rate_limit_per_downstream_connection":true`)
 	for id := range uint64(3) {
-		w.expect(sendRequests(3, f, func() *filter.Exchange {
+		w.expectEqual(sendRequests(3, f, func() *filter.Exchange {
 			x := defaultRequest()
 			x.Conn.ID = id + 1
 			return x
@@ -222,17 +222,17 @@ func TestBucketsArePerConnection(t *testing.T) {
 
 func TestPerRouteBuckets(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
-	one := w.buildRouteConfig("virtual_hosts[0].routes[0]", twoTokenBucket+`,`+alwaysEnforced)
-	other := w.buildRouteConfig("virtual_hosts[0].routes[1]", twoTokenBucket+`,`+alwaysEnforced)
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
+	one := w.buildRouteConfig("virtual_hosts[0].routes[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
+	other := w.buildRouteConfig("virtual_hosts[0].routes[1]", twoTokenBucket+`,`+alwaysEnforcedJSON)
 	off := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket)
 	at := func(config any) func() *filter.Exchange {
 		return func() *filter.Exchange { x := defaultRequest(); SetPerRoute(x, config); return x }
 	}
-	w.expect(sendRequests(3, f, at(one)), "200 200 429")
-	w.expect(sendRequests(3, f, at(other)), "200 200 429")
-	w.expect(sendRequests(3, f, at(off)), "200 200 200")
-	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
+	w.expectEqual(sendRequests(3, f, at(one)), "200 200 429")
+	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
+	w.expectEqual(sendRequests(3, f, at(off)), "200 200 200")
+	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
 	if _, err := w.compiler.NewRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
 		t.Errorf("a route without a bucket: %v", err)
@@ -243,14 +243,14 @@ func TestPerRouteBuckets(t *testing.T) {
 // the bucket-related fields are unchanged.
 func TestBucketsSurvivePush(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
-	r := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforced)
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
+	r := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
 	onRoute := func() *filter.Exchange { x := defaultRequest(); SetPerRoute(x, r); return x }
-	w.expect(sendRequests(2, f, defaultRequest)+" "+sendRequests(2, f, onRoute), "200 200 200 200")
-	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced + `,"status":{"code":503}`)
-	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforced)
-	w.expect(sendRequests(1, f2, defaultRequest)+" "+sendRequests(1, f2, onRoute), "503 429")
-	w.expect(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforced),
+	w.expectEqual(sendRequests(2, f, defaultRequest)+" "+sendRequests(2, f, onRoute), "200 200 200 200")
+	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON + `,"status":{"code":503}`)
+	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
+	w.expectEqual(sendRequests(1, f2, defaultRequest)+" "+sendRequests(1, f2, onRoute), "503 429")
+	w.expectEqual(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforcedJSON),
 		defaultRequest), "200")
 	runtime.KeepAlive(f) // the old config stays active during a push
 
@@ -270,7 +270,7 @@ func TestBucketsSurvivePush(t *testing.T) {
 // are removed, so that closed connections and deleted services use no memory.
 func TestIdleLimitersAreRemoved(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
 	chain := func(i int) func() *filter.Exchange {
 		return func() *filter.Exchange { return newRequest(fmt.Sprint("chain ", i)) }
 	}
@@ -283,7 +283,7 @@ func TestIdleLimitersAreRemoved(t *testing.T) {
 	if n := len(f.settings.limiters.byKey); n != 2 {
 		t.Errorf("%d limiters are left", n)
 	}
-	w.expect(sendRequests(1, f, chain(0)), "429")
+	w.expectEqual(sendRequests(1, f, chain(0)), "429")
 }
 
 const descriptorsConfig = `"descriptors":[
@@ -309,7 +309,7 @@ func TestDescriptors(t *testing.T) {
 	} {
 		w := newFixture(t)
 		f := w.buildFilter(`"token_bucket":{"max_tokens":7,"fill_interval":"60s"},"max_dynamic_descriptors":2,` +
-			alwaysEnforced + `,` + config)
+			alwaysEnforcedJSON + `,` + config)
 		with := func(headers ...string) func() *filter.Exchange {
 			return func() *filter.Exchange {
 				x := newRequest("a")
@@ -350,20 +350,20 @@ func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(
 		`"token_bucket":{"max_tokens":1,"fill_interval":"60s"},"always_consume_default_token_bucket":false,"max_dynamic_descriptors":2,` +
-			alwaysEnforced + `,` + descriptorsConfig + `,"rate_limits":` + rateLimitsConfig)
+			alwaysEnforcedJSON + `,` + descriptorsConfig + `,"rate_limits":` + rateLimitsConfig)
 	got := ""
 	for _, user := range strings.Fields("joe joe jim joe ann jim joe") {
 		x := newRequest("a", "x-user: "+user)
 		got += user + map[filter.Action]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
 	}
-	w.expect(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
+	w.expectEqual(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
 }
 
 // TestConcurrentRequestsRespectLimit verifies that exactly as many concurrent
 // requests pass as there are tokens.
 func TestConcurrentRequestsRespectLimit(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(`"token_bucket":{"max_tokens":100,"fill_interval":"60s"},` + alwaysEnforced)
+	f := w.buildFilter(`"token_bucket":{"max_tokens":100,"fill_interval":"60s"},` + alwaysEnforcedJSON)
 	var passed atomic.Int64
 	var wg sync.WaitGroup
 	for range 8 {
@@ -403,7 +403,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 
 func TestNoAllocation(t *testing.T) {
 	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
-		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforced+`,`+
+		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
 			descriptorsConfig+`}`))
 	x := defaultRequest()
 	if n := testing.AllocsPerRun(100, func() {

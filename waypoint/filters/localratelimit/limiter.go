@@ -18,9 +18,9 @@ import (
 // A limitConfig holds the bucket-related part of a filter's configuration. It
 // is immutable.
 type limitConfig struct {
-	defaultConfig        *bucketConfig // token_bucket, or nil if unset
+	defaultBucketConfig  *bucketConfig // token_bucket, or nil if unset
 	alwaysConsumeDefault bool          // always_consume_default_token_bucket
-	indexByKey           map[string]int
+	limitIndexByKey      map[string]int
 	limits               []descriptorLimit
 	wildcardIndexes      []int  // indexes of the limits with a wildcard
 	maxDynamicBuckets    uint32 // max_dynamic_descriptors
@@ -31,15 +31,15 @@ type limitConfig struct {
 type descriptorLimit struct {
 	bucketConfig
 	entries     []route.DescriptorEntry // an empty value is a wildcard
-	shadow      bool                    // count requests but do not limit them
+	shadowMode  bool                    // count requests but do not limit them
 	hasWildcard bool
 }
 
 // addLimits compiles the descriptors field, given as list, into p.
 func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
-	p.indexByKey = map[string]int{}
+	p.limitIndexByKey = map[string]int{}
 	for i, c := range list {
-		l := descriptorLimit{shadow: c.GetShadowMode()}
+		l := descriptorLimit{shadowMode: c.GetShadowMode()}
 		for _, e := range c.GetEntries() {
 			l.entries = append(l.entries, route.DescriptorEntry{Key: e.GetKey(), Value: e.GetValue()})
 			l.hasWildcard = l.hasWildcard || e.GetValue() == ""
@@ -48,13 +48,13 @@ func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) er
 		if l.bucketConfig, err = newBucketConfig(c.GetTokenBucket()); err != nil {
 			return fmt.Errorf("descriptors[%d].%w", i, err)
 		}
-		key := string(appendKey(nil, l.entries))
-		if _, duplicate := p.indexByKey[key]; duplicate {
+		key := string(appendDescriptorKey(nil, l.entries))
+		if _, duplicate := p.limitIndexByKey[key]; duplicate {
 			return fmt.Errorf("descriptors[%d]: duplicate descriptor entries", i)
 		}
 		// Wildcard limits are indexed too, so that duplicates are detected. No
 		// request has an empty descriptor value.
-		p.indexByKey[key] = i
+		p.limitIndexByKey[key] = i
 		if l.hasWildcard {
 			p.wildcardIndexes = append(p.wildcardIndexes, i)
 		}
@@ -65,7 +65,7 @@ func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) er
 
 // appendKey appends to b an unambiguous encoding of entries, for use as a map
 // key.
-func appendKey(b []byte, entries []route.DescriptorEntry) []byte {
+func appendDescriptorKey(b []byte, entries []route.DescriptorEntry) []byte {
 	for _, e := range entries {
 		b = append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...)
 		b = append(binary.AppendUvarint(b, uint64(len(e.Value))), e.Value...)
@@ -107,8 +107,8 @@ const (
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
 	l := &limiter{limitConfig: p, totalBytes: total}
-	if p.defaultConfig != nil {
-		l.defaultBucket = newBucket(*p.defaultConfig, now)
+	if p.defaultBucketConfig != nil {
+		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
 	}
 	l.trackMemory(limiterBytes)
 	return l
@@ -215,28 +215,28 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 }
 
 // A decision is the result of checking a request against a limiter.
-type decision struct {
-	limited bool
-	shadow  bool // only a shadow-mode limit was exceeded
+type limitDecision struct {
+	limited       bool
+	shadowLimited bool // only a shadow-mode limit was exceeded
 	// bucket is the bucket that limited the request, or else the bucket to
 	// describe in the x-ratelimit-* headers. It may be nil.
-	bucket  *bucket
-	headers route.LimitHeaderMode
+	bucket     *bucket
+	headerMode route.LimitHeaderMode
 }
 
 // A bucketMatch is a bucket from which a request must take tokens.
 type bucketMatch struct {
 	*bucket
-	shadow  bool
-	hits    float64
-	headers route.LimitHeaderMode
+	shadowMode bool
+	hits       float64
+	headerMode route.LimitHeaderMode
 }
 
 // take charges a request with the given descriptors. It takes tokens from each
 // matching descriptor's bucket, in order of increasing fill rate, and then from
 // the default bucket. The first empty bucket limits the request. As in Envoy,
 // the tokens taken before that are not returned.
-func (l *limiter) take(descriptors []route.Descriptor, now time.Duration) decision {
+func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) limitDecision {
 	var matches []bucketMatch
 	for i := range descriptors {
 		if m, ok := l.matchDescriptor(&descriptors[i], now); ok {
@@ -244,36 +244,36 @@ func (l *limiter) take(descriptors []route.Descriptor, now time.Duration) decisi
 		}
 	}
 	if len(matches) == 0 {
-		return l.takeDefault(decision{}, now)
+		return l.takeDefaultToken(limitDecision{}, now)
 	}
-	slices.SortStableFunc(matches, func(a, b bucketMatch) int { return cmp.Compare(a.rate, b.rate) })
-	passed := decision{bucket: matches[0].bucket, headers: matches[0].headers}
+	slices.SortStableFunc(matches, func(a, b bucketMatch) int { return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond) })
+	passed := limitDecision{bucket: matches[0].bucket, headerMode: matches[0].headerMode}
 	for _, m := range matches {
 		if m.take(m.hits, now) {
 			continue
 		}
-		if !m.shadow {
-			return decision{limited: true, bucket: m.bucket, headers: m.headers}
+		if !m.shadowMode {
+			return limitDecision{limited: true, bucket: m.bucket, headerMode: m.headerMode}
 		}
-		passed.shadow = true
+		passed.shadowLimited = true
 	}
 	if !l.alwaysConsumeDefault {
 		return passed
 	}
-	return l.takeDefault(passed, now)
+	return l.takeDefaultToken(passed, now)
 }
 
 // takeDefault takes a token from the default bucket. If a token is available,
 // it returns passed, with the default bucket filled in if passed has no bucket.
-func (l *limiter) takeDefault(passed decision, now time.Duration) decision {
+func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limitDecision {
 	if l.defaultBucket == nil {
 		return passed
 	}
 	if l.defaultBucket.maxTokens == 0 { // no token will ever be available
-		return decision{limited: true}
+		return limitDecision{limited: true}
 	}
 	if !l.defaultBucket.take(1, now) {
-		return decision{limited: true, bucket: l.defaultBucket}
+		return limitDecision{limited: true, bucket: l.defaultBucket}
 	}
 	if passed.bucket == nil {
 		passed.bucket = l.defaultBucket
@@ -282,19 +282,19 @@ func (l *limiter) takeDefault(passed decision, now time.Duration) decision {
 }
 
 func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (bucketMatch, bool) {
-	m := bucketMatch{hits: 1, headers: d.HeaderMode}
+	m := bucketMatch{hits: 1, headerMode: d.HeaderMode}
 	if d.HasHits {
 		m.hits = float64(d.Hits)
 	}
 	var keyBuf [128]byte
-	key := appendKey(keyBuf[:0], d.Entries)
-	if i, ok := l.indexByKey[string(key)]; ok && !l.limits[i].hasWildcard {
-		m.bucket, m.shadow = l.exactBucket(i, now), l.limits[i].shadow
+	key := appendDescriptorKey(keyBuf[:0], d.Entries)
+	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.limits[i].hasWildcard {
+		m.bucket, m.shadowMode = l.exactBucket(i, now), l.limits[i].shadowMode
 		return m, true
 	}
 	for _, i := range l.wildcardIndexes {
 		if c := &l.limits[i]; c.matches(d.Entries) {
-			m.bucket, m.shadow = l.wildcardBucket(i, key, now), c.shadow
+			m.bucket, m.shadowMode = l.wildcardBucket(i, key, now), c.shadowMode
 			return m, true
 		}
 	}

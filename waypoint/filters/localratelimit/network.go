@@ -30,8 +30,8 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 		}
 		return &networkFilter{
 			Named: name, bucket: bucketForShareKey(shared, c.GetShareKey(), s),
-			disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
-			limited:  stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
+			disabled:     !callout.IsEnabled(c.GetRuntimeEnabled()),
+			limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
 	})
 }
@@ -55,16 +55,16 @@ func monotonicNow() time.Duration { return time.Since(processStart) }
 
 type networkFilter struct {
 	filter.Named
-	bucket   *bucket
-	disabled bool
-	limited  *metrics.Counter
+	bucket       *bucket
+	disabled     bool
+	limitedConns *metrics.Counter
 }
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.disabled || !c.CountOnce(f) || f.bucket.take(1, monotonicNow()) {
 		return nil
 	}
-	f.limited.Inc()
+	f.limitedConns.Inc()
 	return &filter.Denial{
 		Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited,
 		Reason: "the connection rate exceeds the limit of filter " + f.Name(),

@@ -16,8 +16,8 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := callOf(t)
-	c.checkUnsent(t, "call body()")
+	c := receiverCall(t)
+	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
 		var action filter.Action
@@ -25,7 +25,7 @@ func readWholeBody(t *vm.Thread) int {
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
-		t.GrantSteps(stepsPerByte * len(bytes))
+		t.GrantSteps(stepsPerBodyByte * len(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
@@ -34,7 +34,7 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func bufferOf(t *vm.Thread) *bodyBuffer {
+func receiverBuffer(t *vm.Thread) *bodyBuffer {
 	b := receiverData[*bodyBuffer](t)
 	if b.call.checkScope(t); b.expired {
 		t.Errorf("object used outside of proper scope")
@@ -44,18 +44,18 @@ func bufferOf(t *vm.Thread) *bodyBuffer {
 
 func bufferMethods() vm.Library {
 	return vm.Library{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bufferOf(t).bytes))) },
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(receiverBuffer(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := bufferOf(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := receiverBuffer(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := bufferOf(t), t.CheckString(2)
-			t.SpendBytes(len(text))
-			b.call.chargeMemory(t, len(text)-b.ownedBytes())
+			b, text := receiverBuffer(t), t.CheckString(2)
+			t.SpendStepsForBytes(len(text))
+			b.call.chargeMemory(t, len(text)-b.replacementSize())
 			b.bytes, b.changed = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
@@ -64,7 +64,7 @@ func bufferMethods() vm.Library {
 
 // ownedBytes returns the size of the buffer if the script has replaced its
 // contents, and 0 otherwise.
-func (b *bodyBuffer) ownedBytes() int {
+func (b *bodyBuffer) replacementSize() int {
 	if b.changed {
 		return len(b.bytes)
 	}

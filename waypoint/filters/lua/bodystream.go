@@ -12,11 +12,11 @@ import (
 // yields.
 type bodyStream struct {
 	// mu prevents close from running while Data has unlocked the Lua state.
-	mu       sync.Mutex
-	call     *scriptCall
-	awaits   awaitKind
-	ended    bool           // no further chunk follows
-	trailers *header.Fields // set together with ended
+	mu          sync.Mutex
+	call        *scriptCall
+	awaitedPart awaitKind
+	ended       bool           // no further chunk follows
+	trailers    *header.Fields // set together with ended
 	// replacedBytes is the size of the last chunk if the script replaced it.
 	replacedBytes int
 	err           error // the script's error, if it failed
@@ -49,15 +49,15 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 		return nil, errRequestEnded
 	}
 	s.ended, s.trailers = trailers != nil, trailers
-	if s.awaits == awaitsNothing || s.awaits == awaitsTrailers && !s.ended {
+	if s.awaitedPart == awaitsNothing || s.awaitedPart == awaitsTrailers && !s.ended {
 		return p, nil
 	}
 	c.state.Lock()
 	defer c.state.Unlock()
 	chunk := &bodyBuffer{call: c, bytes: p}
-	_, s.err = c.resume(c.state.program.stepLimit+stepsPerByte*len(p), func(t *vm.Thread) {
-		awaited := s.awaits
-		s.awaits = awaitsNothing
+	_, s.err = c.resume(c.state.program.stepLimit+stepsPerBodyByte*len(p), func(t *vm.Thread) {
+		awaited := s.awaitedPart
+		s.awaitedPart = awaitsNothing
 		c.chargeMemory(t, -s.replacedBytes)
 		if awaited == awaitsChunk {
 			c.pushObject(t, bufferClass, chunk)
@@ -65,7 +65,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 			c.pushTrailers(t, trailers)
 		}
 	})
-	p, s.replacedBytes = chunk.bytes, chunk.ownedBytes()
+	p, s.replacedBytes = chunk.bytes, chunk.replacementSize()
 	chunk.bytes, chunk.expired = nil, true
 	if s.err != nil {
 		if reply := c.f.handleError(s.err); reply != nil {
@@ -84,14 +84,14 @@ func (s *bodyStream) close() {
 	defer c.state.Unlock()
 	c.closeTask(s.err)
 	s.call = nil
-	c.clearRefs()
+	c.clearRequestRefs()
 }
 
 // bodyEnd reports whether the whole body has been read, and returns the
 // trailers if so.
-func (c *scriptCall) bodyEnd() (trailers *header.Fields, ended bool) {
+func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
 	switch {
-	case c.pending != nil:
+	case c.pendingChanges != nil:
 		return c.stream.trailers, c.stream.ended
 	case c.body != nil:
 		return c.x.Trailer(), true
@@ -101,7 +101,7 @@ func (c *scriptCall) bodyEnd() (trailers *header.Fields, ended bool) {
 
 // await suspends the script until [bodyStream.Data] resumes it with a chunk or
 // the trailers, as selected by kind.
-func (c *scriptCall) await(t *vm.Thread, kind awaitKind) int {
+func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitKind) int {
 	if !t.IsTask() {
 		abortf("a coroutine cannot wait for body chunks or trailers")
 	}
@@ -109,29 +109,29 @@ func (c *scriptCall) await(t *vm.Thread, kind awaitKind) int {
 	if c.stream == nil {
 		c.stream = &bodyStream{call: c}
 	}
-	c.stream.awaits = kind
+	c.stream.awaitedPart = kind
 	return n
 }
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := callOf(t)
-	c.checkUnsent(t, "call bodyChunks()")
+	c := receiverCall(t)
+	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.Function(func(t *vm.Thread) int {
-		if _, ended := c.checkScope(t).bodyEnd(); ended {
+		if _, ended := c.checkScope(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}
-		return c.await(t, awaitsChunk)
+		return c.awaitBodyPart(t, awaitsChunk)
 	}, c.handle.Value()))
 }
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := callOf(t)
-	if trailers, ended := c.bodyEnd(); ended {
+	c := receiverCall(t)
+	if trailers, ended := c.trailersIfBodyEnded(); ended {
 		return c.pushTrailers(t, trailers)
 	}
-	return c.await(t, awaitsTrailers)
+	return c.awaitBodyPart(t, awaitsTrailers)
 }
 
 // pushTrailers pushes a Lua object for the trailers, or nil if there are none.

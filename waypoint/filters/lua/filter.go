@@ -50,29 +50,29 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
 			Named: name, deps: o, stats: stats, namedPrograms: map[string]*program{},
-			filterContext: c.GetFilterContext(), clearRoute: xdsvalue.Or(c.GetClearRouteCache(), true),
+			filterContext: c.GetFilterContext(), clearRoute: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compile(c, scripts)
 	})
 	return filter.WithPerRoute(out, func(c *luav3.LuaPerRoute) (any, error) {
 		code, err := scripts.get("", c.GetSourceCode())
-		return &perRoute{
-			disabled: c.GetDisabled(), name: c.GetName(), program: code, filterContext: c.GetFilterContext(),
+		return &routeConfig{
+			disabled: c.GetDisabled(), scriptName: c.GetName(), program: code, filterContext: c.GetFilterContext(),
 		}, err
 	})
 }
 
 // perRoute is the filter's configuration on a route.
-type perRoute struct {
+type routeConfig struct {
 	disabled      bool
-	name          string // a key of the filter's source_codes
+	scriptName    string // a key of the filter's source_codes
 	program       *program
 	filterContext *structpb.Struct
 }
 
 // Notes lists the unsupported features that the route's script uses.
-func (r *perRoute) Notes() []string {
+func (r *routeConfig) Notes() []string {
 	if r.program == nil {
 		return nil
 	}
@@ -117,8 +117,8 @@ type httpFilter struct {
 	clearRoute         bool
 	executions, errors *metrics.Counter
 
-	asyncCalls  atomic.Int64 // in flight
-	lastWarning atomic.Int64 // Unix time in seconds
+	asyncCalls      atomic.Int64 // in flight
+	lastWarningUnix atomic.Int64 // Unix time in seconds
 }
 
 func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
@@ -154,13 +154,13 @@ func (f *httpFilter) Notes() (notes []string) {
 // programFor returns the program and the filter context for a request. As in
 // Envoy, no script runs if the route names a script that does not exist.
 func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
-	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
+	switch r, ok := x.PerRoute(f.Name()).(*routeConfig); {
 	case !ok:
 		return f.defaultProgram, f.filterContext
 	case r.disabled:
 		return nil, nil
-	case r.name != "":
-		return f.namedPrograms[r.name], cmp.Or(r.filterContext, f.filterContext)
+	case r.scriptName != "":
+		return f.namedPrograms[r.scriptName], cmp.Or(r.filterContext, f.filterContext)
 	default:
 		return cmp.Or(r.program, f.defaultProgram), cmp.Or(r.filterContext, f.filterContext)
 	}
@@ -175,7 +175,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	f.applyPending(x)
+	f.applyPendingChanges(x)
 	if code, context := f.programFor(x); code != nil && code.hasOnResponse {
 		(&scriptCall{f: f, x: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
 	}
@@ -184,13 +184,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
-func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
+func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPendingChanges(x) }
 
 // warn logs a warning. It logs at most one line per second, because a script
 // runs for every request.
 func (f *httpFilter) warn(text, key string, value any) {
 	now := time.Now().Unix()
-	if last := f.lastWarning.Load(); last != now && f.lastWarning.CompareAndSwap(last, now) {
+	if last := f.lastWarningUnix.Load(); last != now && f.lastWarningUnix.CompareAndSwap(last, now) {
 		f.deps.Log.Warn(text, "filter", f.Name(), key, value)
 	}
 }

@@ -40,7 +40,7 @@ func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: in
 
 // gotHelper defines the Lua function got, which reports values in the x-got
 // header.
-const gotHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
+const luaReportHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
 	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
 // TestRequestHandleMethods verifies that the methods of the request handle
@@ -104,7 +104,7 @@ func TestRequestHandleMethods(t *testing.T) {
 		{"a replaced path", `h:headers():replace(":path", "/new"); got(h, h:headers():get(":path"))`, "/new"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			config := scriptConfig(gotHelper + "function envoy_on_request(h) " + c.script + " end")
+			config := scriptConfig(luaReportHelper + "function envoy_on_request(h) " + c.script + " end")
 			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{},
 				`{"filter_context": {"tier": "gold"}}`).GetFilterContext()
 			f, log := buildFilter(t, config)
@@ -156,7 +156,7 @@ func TestGlobalsPersist(t *testing.T) {
 // pseudo-headers.
 func TestStatusHeaderByIndex(t *testing.T) {
 	f, _ := buildFilter(t,
-		scriptConfig(gotHelper+
+		scriptConfig(luaReportHelper+
 			`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 404}

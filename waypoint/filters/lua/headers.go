@@ -22,7 +22,7 @@ const headerOverhead = 96
 
 // headersOf returns the call and the headers of the object whose method is
 // being called. It charges the steps for searching the headers.
-func headersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+func receiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	f := receiverData[*headerView](t)
 	c := f.call.checkScope(t)
 	h := callout.NewHeaderView(c.head)
@@ -37,10 +37,10 @@ func headersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 
 // mutableHeadersOf is like headersOf, for methods that modify the headers. It
 // raises an error if the headers have already been forwarded.
-func mutableHeadersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
-	c, h := headersOf(t)
+func mutableReceiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	c, h := receiverHeaders(t)
 	if h.Head != nil {
-		c.checkUnsent(t, "modify the headers")
+		c.checkHeadersUnsent(t, "modify the headers")
 		c.headersChanged = true
 	}
 	return c, h
@@ -55,17 +55,17 @@ func headerNameArg(t *vm.Thread) string {
 func headerMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			_, h := headersOf(t)
-			v, ok := h.Joined(headerNameArg(t))
-			return returnOptional(t, v, ok)
+			_, h := receiverHeaders(t)
+			v, ok := h.JoinedValues(headerNameArg(t))
+			return returnOptionalString(t, v, ok)
 		},
 		"getAtIndex": func(t *vm.Thread) int {
-			_, h := headersOf(t)
+			_, h := receiverHeaders(t)
 			v, ok := h.Get(headerNameArg(t), t.CheckInt(3))
-			return returnOptional(t, v, ok)
+			return returnOptionalString(t, v, ok)
 		},
 		"getNumValues": func(t *vm.Thread) int {
-			_, h := headersOf(t)
+			_, h := receiverHeaders(t)
 			for name, n := headerNameArg(t), 0; ; n++ {
 				if _, ok := h.Get(name, n); !ok {
 					return t.Return(vm.Int(n))
@@ -76,7 +76,7 @@ func headerMethods() vm.Library {
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := mutableHeadersOf(t)
+			_, h := mutableReceiverHeaders(t)
 			h.Del(headerNameArg(t))
 			return 0
 		},
@@ -88,7 +88,7 @@ func headerMethods() vm.Library {
 // the request. Envoy accepts such a header and runs the rest of the script, so
 // treating it as an ordinary script error would let a client skip a guard.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := mutableHeadersOf(t)
+	c, h := mutableReceiverHeaders(t)
 	name, value := headerNameArg(t), t.CheckString(3)
 	t.SpendSteps(len(value) / 4)
 	if old, ok := h.Get(name, 0); ok && !add {
@@ -114,7 +114,7 @@ func setHeader(t *vm.Thread, add bool) int {
 // headerPairs implements pairs(headers). It iterates over a copy, so the script
 // may change the headers during the iteration, which Envoy forbids.
 func headerPairs(t *vm.Thread) int {
-	_, h := headersOf(t)
+	_, h := receiverHeaders(t)
 	lines := t.NewTable(2*h.Fields.Len()+8, 0)
 	t.Push(lines.Value())
 	h.Lines(func(name, value string) {

@@ -28,27 +28,27 @@ const (
 	asyncCallSize = 16 << 10
 	// fallbackTimeout applies to an HTTP call that has no timeout and is not
 	// canceled when the client disconnects.
-	fallbackTimeout = 15 * time.Second
+	fallbackCallTimeout = 15 * time.Second
 )
 
 // An outboundCall is a request that a script sends with httpCall.
 type outboundCall struct {
-	clusters       *cluster.Manager
-	cluster        string
-	head           *message.Head
-	body           []byte
-	timeout        time.Duration
-	async          bool
-	keepDuplicates bool // return repeated headers as lists
+	clusters             *cluster.Manager
+	cluster              string
+	head                 *message.Head
+	body                 []byte
+	timeout              time.Duration
+	async                bool
+	keepDuplicateHeaders bool // return repeated headers as lists
 
-	program  *program // its account must outlive the call
-	reserved int
+	program       *program // its account must outlive the call
+	reservedBytes int
 }
 
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := callOf(t)
+	c := receiverCall(t)
 	t.SpendSteps(5000)
 	o := &outboundCall{clusters: c.f.deps.Clusters, cluster: t.CheckString(2), program: c.state.program}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
@@ -57,7 +57,7 @@ func httpCall(t *vm.Thread) int {
 	size := o.readHeaders(t)
 	body := t.OptString(4, "")
 	o.readOptions(t)
-	t.SpendBytes(len(body))
+	t.SpendStepsForBytes(len(body))
 	t.ChargeScratch(len(body))
 	o.body = []byte(body)
 
@@ -65,8 +65,8 @@ func httpCall(t *vm.Thread) int {
 	o.head.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
 		o.head.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
-	} else if o.async || c.pending != nil {
-		o.timeout = fallbackTimeout
+	} else if o.async || c.pendingChanges != nil {
+		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
 		c.f.startAsync(o, size+len(body))
@@ -110,7 +110,7 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 	if options := timeout.Table(); options != nil {
 		timeout = options.Field("timeout_ms")
 		o.async = options.Field("asynchronous").Truthy()
-		o.keepDuplicates = options.Field("return_duplicate_headers").Truthy()
+		o.keepDuplicateHeaders = options.Field("return_duplicate_headers").Truthy()
 	} else {
 		o.async = t.Arg(6).Truthy()
 	}
@@ -122,28 +122,28 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 	o.timeout = time.Duration(min(ms, math.MaxInt32) * float64(time.Millisecond))
 }
 
-func (o *outboundCall) reserve(n int) bool {
+func (o *outboundCall) reserveMemory(n int) bool {
 	ok := o.program.memory.Reserve(n)
 	if ok {
-		o.reserved += n
+		o.reservedBytes += n
 	}
 	return ok
 }
 
-func (o *outboundCall) release() { o.program.memory.Release(o.reserved) }
+func (o *outboundCall) releaseMemory() { o.program.memory.Release(o.reservedBytes) }
 
 // send sends the request and returns the response. The size of the response is
 // limited only by the script's memory limit.
 func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) {
-	limit := rpc.BodyLimit{Bytes: math.MaxInt32, Reserve: o.reserve}
-	return rpc.DoLimited(ctx, o.clusters, o.cluster, o.head, o.body, limit)
+	limit := rpc.BodyLimit{MaxBytes: math.MaxInt32, Reserve: o.reserveMemory}
+	return rpc.DoHTTPWithLimit(ctx, o.clusters, o.cluster, o.head, o.body, limit)
 }
 
 // sendAndWait sends the request and pushes the response's headers and body on
 // the Lua stack. As in Envoy, a call that fails gets a synthetic 503 or 504
 // response.
 func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
-	defer o.release()
+	defer o.releaseMemory()
 	var head *message.Head
 	var body []byte
 	var err error
@@ -186,8 +186,8 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	}
 	// A detached script gets no extra steps, because nothing else would stop an
 	// endless loop of calls.
-	if c.pending == nil {
-		t.GrantSteps(stepsPerByte * len(body))
+	if c.pendingChanges == nil {
+		t.GrantSteps(stepsPerBodyByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }
@@ -199,7 +199,7 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 	t.Push(table.Value())
 	callout.NewHeaderView(h).Lines(func(name, text string) {
 		value := t.String(text)
-		if earlier := table.Field(name); o.keepDuplicates && !earlier.IsNil() {
+		if earlier := table.Field(name); o.keepDuplicateHeaders && !earlier.IsNil() {
 			list := earlier.Table()
 			if list == nil {
 				list = t.NewTable(2, 0)
@@ -215,12 +215,12 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 // startAsync sends o on a new goroutine and ignores the result. size is the
 // size of the request in bytes.
 func (f *httpFilter) startAsync(o *outboundCall, size int) {
-	if !o.reserve(asyncCallSize + size) {
+	if !o.reserveMemory(asyncCallSize + size) {
 		vm.Abort(vm.ErrMemoryLimit)
 	}
 	if f.asyncCalls.Add(1) > maxAsyncCalls {
 		f.asyncCalls.Add(-1)
-		o.release()
+		o.releaseMemory()
 		f.errors.Inc()
 		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
 			fmt.Errorf("%d calls are in flight", maxAsyncCalls))
@@ -228,7 +228,7 @@ func (f *httpFilter) startAsync(o *outboundCall, size int) {
 	}
 	go func() {
 		defer f.asyncCalls.Add(-1)
-		defer o.release()
+		defer o.releaseMemory()
 		defer func() {
 			if r := recover(); r != nil {
 				f.warn("an asynchronous HTTP call of a Lua script panicked", "err", r)

@@ -87,8 +87,8 @@ func TestLimitsFailTheRequest(t *testing.T) {
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("stream: passed %q, error %v", passed, err)
 			}
-			if filtertest.CallbacksOf(x).End(); budget.Held() > maxIdleBytes {
-				t.Errorf("%d bytes are still reserved", budget.Held())
+			if filtertest.CallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleBytes {
+				t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 			}
 		})
 	}
@@ -173,17 +173,17 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 			open = append(open, life)
 		} else {
 			failed++
-			life.End()
+			life.EndRequest()
 		}
 	}
-	if held := budget.Held(); failed == 0 || len(open) < 15 || held < int64(len(open))*8*32<<10 || held > 6<<20 {
+	if held := budget.HeldBytes(); failed == 0 || len(open) < 15 || held < int64(len(open))*8*32<<10 || held > 6<<20 {
 		t.Errorf("%d uploads hold %d bytes, and %d have failed", len(open), held, failed)
 	}
 	for _, life := range open {
-		life.End()
+		life.EndRequest()
 	}
-	if budget.Held() > maxIdleBytes {
-		t.Errorf("%d bytes are still reserved", budget.Held())
+	if budget.HeldBytes() > maxIdleBytes {
+		t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 	}
 }
 
@@ -192,7 +192,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
-	budget.Hold(budget.Capacity() - budget.Held())
+	budget.Hold(budget.HoldCapacity() - budget.HeldBytes())
 	for i := range 2000 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
 			t.Fatalf("request %d failed", i)
@@ -207,7 +207,7 @@ func TestLeakResetsTheState(t *testing.T) {
 		`leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
 	for i := range 200 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
-			t.Fatalf("request %d failed with %d bytes reserved", i, budget.Held())
+			t.Fatalf("request %d failed with %d bytes reserved", i, budget.HeldBytes())
 		}
 	}
 	if f.errors.Value() == 0 {
@@ -234,11 +234,11 @@ func TestGlobalsSurviveALimit(t *testing.T) {
 
 func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) end`)
-	if f.Request(filtertest.New("GET", "/")); budget.Held() == 0 {
+	if f.Request(filtertest.New("GET", "/")); budget.HeldBytes() == 0 {
 		t.Fatal("the state has reserved nothing")
 	}
 	// The test times out if the memory is never released.
-	for budget.Held() > 0 {
+	for budget.HeldBytes() > 0 {
 		runtime.GC()
 	}
 }
@@ -302,7 +302,7 @@ func TestConnectionsKeepTheirState(t *testing.T) {
 				_, err := filtertest.RunBodyFilters(x, nil, "a") // one chunk and the empty last one
 				x.Response = &message.Head{Status: 200}
 				f.Response(x)
-				filtertest.CallbacksOf(x).End()
+				filtertest.CallbacksOf(x).EndRequest()
 				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
 					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
 					return

@@ -11,19 +11,19 @@ import (
 type memoryAccount struct {
 	budget *h2.Budget // may be nil
 	// If dryRun is true, the limits apply but nothing is reserved from budget.
-	dryRun   bool
-	reserved atomic.Int64
+	dryRun        bool
+	reservedBytes atomic.Int64
 }
 
 // defaultCapacity is the number of bytes that filters may hold if the proxy has
 // no memory limit.
-const defaultCapacity = 128 << 20
+const defaultMemoryCapacity = 128 << 20
 
 func (a *memoryAccount) capacity() int64 {
 	if a.budget == nil {
-		return defaultCapacity
+		return defaultMemoryCapacity
 	}
-	return a.budget.Capacity()
+	return a.budget.HoldCapacity()
 }
 
 // limit returns the maximum number of bytes that the script may use at one
@@ -37,15 +37,15 @@ func (a *memoryAccount) limit() int64 { return a.capacity() / 4 * 3 }
 func (a *memoryAccount) retainedLimit(states int) int { return max(int(a.capacity())/2/states, 1<<20) }
 
 func (a *memoryAccount) Reserve(n int) bool {
-	if a.reserved.Add(int64(n)) > a.limit() || !a.dryRun && !a.budget.Hold(int64(n)) {
-		a.reserved.Add(-int64(n))
+	if a.reservedBytes.Add(int64(n)) > a.limit() || !a.dryRun && !a.budget.Hold(int64(n)) {
+		a.reservedBytes.Add(-int64(n))
 		return false
 	}
 	return true
 }
 
 func (a *memoryAccount) Release(n int) {
-	a.reserved.Add(-int64(n))
+	a.reservedBytes.Add(-int64(n))
 	if !a.dryRun {
 		a.budget.Release(int64(n))
 	}
@@ -53,4 +53,4 @@ func (a *memoryAccount) Release(n int) {
 
 // releaseAll returns all reserved memory to the budget. It is called when the
 // configuration no longer uses the script.
-func (a *memoryAccount) releaseAll() { a.Release(int(a.reserved.Load())) }
+func (a *memoryAccount) releaseAll() { a.Release(int(a.reservedBytes.Load())) }

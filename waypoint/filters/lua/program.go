@@ -21,13 +21,13 @@ const (
 	// maxStates limits the number of Lua states for one script on a machine
 	// with many CPUs, because the states share the memory that the script may
 	// retain.
-	maxStates = 8
+	maxLuaStates = 8
 	// baseSteps is the number of interpreter steps that one call of a script
 	// may use, which is a few tenths of a second. stepsPerByte is added for
 	// each byte of a body that the script receives, which is enough to parse or
 	// hash the body in Lua. Waiting costs no steps.
-	baseSteps    = 50_000_000
-	stepsPerByte = 300
+	baseStepLimit    = 50_000_000
+	stepsPerBodyByte = 300
 )
 
 // A program is a script together with the Lua states that run it.
@@ -44,11 +44,11 @@ type program struct {
 	stepLimit                   int // baseSteps, except in tests
 	// statBytes is the memory of the script's metrics, limited by maxStatBytes.
 	// It is guarded by scriptStats.mu.
-	statBytes int
+	metricBytes int
 
-	memory *memoryAccount
-	seed   maphash.Seed
-	slots  []stateSlot
+	memory     *memoryAccount
+	seed       maphash.Seed
+	stateSlots []stateSlot
 }
 
 // A stateSlot holds a Lua state, which is created when a request first needs
@@ -65,9 +65,9 @@ func newProgram(source string, o *deps.Deps) (*program, error) {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	p := &program{
-		source: source, deps: o, changesBodies: strings.Contains(source, "setBytes"), stepLimit: baseSteps,
+		source: source, deps: o, changesBodies: strings.Contains(source, "setBytes"), stepLimit: baseStepLimit,
 		memory: &memoryAccount{budget: o.Budget}, seed: maphash.MakeSeed(),
-		slots: make([]stateSlot, min(runtime.GOMAXPROCS(0), maxStates)),
+		stateSlots: make([]stateSlot, min(runtime.GOMAXPROCS(0), maxLuaStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
 	s, err := p.newState(&memoryAccount{budget: o.Budget, dryRun: true}, p.noteUnsupported)
@@ -83,11 +83,11 @@ func newProgram(source string, o *deps.Deps) (*program, error) {
 func (p *program) acquireState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
-	slot := &p.slots[maphash.Comparable(p.seed, conn.Remote)%uint64(len(p.slots))]
+	slot := &p.stateSlots[maphash.Comparable(p.seed, conn.Remote)%uint64(len(p.stateSlots))]
 	for {
 		s := slot.state.Load()
 		if s == nil {
-			if err := p.fillSlot(slot); err != nil {
+			if err := p.loadStateSlot(slot); err != nil {
 				return nil, err
 			}
 			continue
@@ -101,7 +101,7 @@ func (p *program) acquireState(conn *filter.Conn) (*scriptState, error) {
 	}
 }
 
-func (p *program) fillSlot(slot *stateSlot) error {
+func (p *program) loadStateSlot(slot *stateSlot) error {
 	slot.loadMu.Lock()
 	defer slot.loadMu.Unlock()
 	if slot.state.Load() != nil {
@@ -114,7 +114,7 @@ func (p *program) fillSlot(slot *stateSlot) error {
 
 // noteUnsupported adds a note to the program if r refers to an unsupported
 // feature.
-func (p *program) noteUnsupported(r vm.Reference) {
+func (p *program) noteUnsupported(r vm.UndeclaredReference) {
 	const maxNotes = 20
 	problem := r.Unsupported()
 	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {

@@ -24,7 +24,7 @@ const (
 	maxStatBytes = 1 << 20
 	// statSize is the memory that a metric uses in addition to its name, in
 	// bytes.
-	statSize = 64
+	statOverheadBytes = 64
 )
 
 var errTooManyStats = errors.New("the script exceeded its limit of 1 MiB for the names of statistics")
@@ -49,11 +49,11 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	switch isGauge, known := s.isGauge[name]; {
 	case known && isGauge != gauge:
 		abortf("statistic %.100q already exists with another type", name)
-	case !known && p.statBytes+len(name)+statSize > maxStatBytes:
+	case !known && p.metricBytes+len(name)+statOverheadBytes > maxStatBytes:
 		vm.Abort(errTooManyStats)
 	case !known:
 		s.isGauge[strings.Clone(name)] = gauge
-		p.statBytes += len(name) + statSize
+		p.metricBytes += len(name) + statOverheadBytes
 	}
 	return "http.lua." + name
 }

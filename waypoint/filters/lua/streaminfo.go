@@ -34,18 +34,18 @@ func structPairs(t *vm.Thread, s *structpb.Struct) int {
 func dynamicMetadataMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			return t.Return(structToLua(t, callOf(t).x.Metadata.Struct(t.CheckString(2))))
+			return t.Return(structToLua(t, receiverCall(t).x.Metadata.Struct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := callOf(t), t.CheckString(2), t.CheckString(3)
+			c, namespace, key := receiverCall(t), t.CheckString(2), t.CheckString(3)
 			converter := metadataConverter{t: t}
 			v := converter.convert(t.Arg(4), 0)
-			c.setEntry(t, changeKey{namespace: namespace, key: key}, converter.size, func(x *filter.Exchange) {
+			c.setStateEntry(t, stateEntryKey{namespace: namespace, key: key}, converter.size, func(x *filter.Exchange) {
 				x.Metadata.Set(namespace, key, v)
 			})
 			return 0
 		},
-		"__pairs": func(t *vm.Thread) int { return structPairs(t, metadataToStruct(&callOf(t).x.Metadata)) },
+		"__pairs": func(t *vm.Thread) int { return structPairs(t, metadataToStruct(&receiverCall(t).x.Metadata)) },
 	}
 }
 
@@ -63,7 +63,7 @@ func streamInfoMethods() vm.Library {
 	text := func(of func(x *filter.Exchange) string) vm.Native {
 		return func(t *vm.Thread) int {
 			t.SpendSteps(20)
-			return t.Return(t.String(of(callOf(t).x)))
+			return t.Return(t.String(of(receiverCall(t).x)))
 		}
 	}
 	return vm.Library{
@@ -92,17 +92,17 @@ func streamInfoMethods() vm.Library {
 func filterStateMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
-			c := callOf(t)
+			c := receiverCall(t)
 			t.SpendSteps(len(c.entrySizes))
 			v, ok := c.x.FilterState(t.CheckString(2))
-			return returnOptional(t, v, ok)
+			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := callOf(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c, key, factory, value := receiverCall(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
-			c.setEntry(t, changeKey{filterState: true, key: key}, len(value), func(x *filter.Exchange) {
+			c.setStateEntry(t, stateEntryKey{isFilterState: true, key: key}, len(value), func(x *filter.Exchange) {
 				x.State.Set(key, value, filter.NotShared)
 			})
 			return 0
@@ -117,7 +117,7 @@ func connectionMethods() vm.Library {
 func connectionInfoMethods() vm.Library {
 	return vm.Library{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := callOf(t)
+			c := receiverCall(t)
 			return c.pushObject(t, metadataClass, metadataToStruct(&c.x.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
@@ -131,7 +131,7 @@ func sslMethods() vm.Library {
 	list := func(of func(x *filter.Exchange) string) vm.Native {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
-			if name := of(callOf(t).x); name != "" {
+			if name := of(receiverCall(t).x); name != "" {
 				t.Append(names, t.String(name))
 			}
 			return t.Return(names.Value())
@@ -140,7 +140,7 @@ func sslMethods() vm.Library {
 	text := func(s string) vm.Native { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
-	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(callOf(t).x.Record.PeerPrincipal != "")) }
+	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(receiverCall(t).x.Record.PeerPrincipal != "")) }
 	return vm.Library{
 		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
 		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),

@@ -67,10 +67,10 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
 		f := &httpFilter{Named: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.methods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
-		r.methods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
-		f.propagateDownstream = len(r.methods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
-		f.propagateUpstream = len(r.methods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.discoveryMethods = r.supportedMethods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
+		r.supportedMethods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.supportedMethods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.propagateUpstream = len(r.supportedMethods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
 		f.sharedWithUpstream = r.field("shared_with_upstream").GetBoolValue()
 		f.NoteList = r.collectNotes()
 		if f.propagateDownstream {
@@ -101,14 +101,14 @@ const (
 // were used. It accepts both the snake_case and the camelCase JSON name of a
 // field.
 type configReader struct {
-	fields   map[string]*structpb.Value
-	consumed []string
-	notes    []string
+	fields         map[string]*structpb.Value
+	consumedFields []string
+	notes          []string
 }
 
 func (r *configReader) field(name string) *structpb.Value {
 	camel := camelCase(name)
-	r.consumed = append(r.consumed, name, camel)
+	r.consumedFields = append(r.consumedFields, name, camel)
 	if v := r.fields[name]; v != nil {
 		return v
 	}
@@ -117,7 +117,7 @@ func (r *configReader) field(name string) *structpb.Value {
 
 // methods returns the methods in the named list field that are among known, in
 // their configured order. It records a note for each unsupported method.
-func (r *configReader) methods(name string, known ...string) (list []string) {
+func (r *configReader) supportedMethods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(known, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
@@ -134,7 +134,7 @@ func (r *configReader) methods(name string, known ...string) (list []string) {
 // never read, in sorted order.
 func (r *configReader) collectNotes() []string {
 	for name := range r.fields {
-		if !slices.Contains(r.consumed, name) {
+		if !slices.Contains(r.consumedFields, name) {
 			r.notes = append(r.notes, name+": not supported")
 		}
 	}

@@ -30,7 +30,7 @@ type limitQuery struct {
 	// hasOtherPhase is true if some limits were skipped because they apply in
 	// the other phase. The two phases are the start of the request and, with
 	// apply_on_stream_done, its end.
-	hasOtherPhase bool
+	hasOtherPhaseLimits bool
 }
 
 // buildQuery generates the descriptors for the request x. If done is true, it
@@ -45,8 +45,8 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	}
 	q.domain, q.cluster = f.domain, clusterName
 	rateLimits, hosts := f.rateLimits, route.HostLimitsFallback
-	if routeConfig, ok := x.PerRoute(f.Name()).(*perRoute); ok {
-		hosts = routeConfig.hostLimits
+	if routeConfig, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+		hosts = routeConfig.virtualHostLimitMode
 		q.domain = cmp.Or(routeConfig.domain, q.domain)
 		if len(routeConfig.rateLimits) > 0 {
 			rateLimits = routeConfig.rateLimits
@@ -69,7 +69,7 @@ func (q *limitQuery) addDescriptors(limits []route.RateLimit, stage uint32, x *f
 			continue
 		}
 		if l.OnStreamDone != done {
-			q.hasOtherPhase = true
+			q.hasOtherPhaseLimits = true
 			continue
 		}
 		q.descriptors = l.AppendDescriptor(q.descriptors, x)
@@ -108,7 +108,7 @@ func (q *limitQuery) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
 // string fields.
 func toValidUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
-const rpcMethod = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
+const shouldRateLimitMethod = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
 
 // callService sends q to the rate limit service and waits for the response. It
 // stops waiting when the filter's timeout expires or the client disconnects.
@@ -117,7 +117,7 @@ func (f *httpFilter) callService(
 ) (*servicev3.RateLimitResponse, error) {
 	a := &servicev3.RateLimitResponse{}
 	return a, callout.Call(x, f.timeout, func(ctx context.Context) error {
-		return f.service.Call(ctx, f.Clusters, rpcMethod, q, a, x.InjectTrace)
+		return f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q, a, x.InjectTrace)
 	})
 }
 
@@ -148,12 +148,12 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 		defer f.streamDoneCalls.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		f.recordCallResult(f.service.Call(ctx, f.Clusters, rpcMethod, q, &servicev3.RateLimitResponse{}, nil))
+		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q, &servicev3.RateLimitResponse{}, nil))
 	}()
 }
 
 func (f *httpFilter) recordCallResult(err error) {
-	f.Services.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
+	f.Outages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
 // headersToAdd returns the headers to add to the downstream response, given the

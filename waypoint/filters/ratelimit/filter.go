@@ -68,10 +68,10 @@ const defaultTimeout = 20 * time.Millisecond
 func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
 	f := &httpFilter{
 		Deps: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requestType: c.GetRequestType(),
-		timeout:           xdsvalue.Duration(c.GetTimeout(), defaultTimeout),
+		timeout:           xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
 		enabled:           callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
 		enforced:          callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
-		status:            http.StatusTooManyRequests,
+		overLimitStatus:   http.StatusTooManyRequests,
 		errorStatus:       cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		sendLimitHeaders:  c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
 		sendRetryAfter:    c.GetEnableRetryAfterHeader(),
@@ -84,7 +84,7 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP
 	}
 	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
-		f.status = int(code)
+		f.overLimitStatus = int(code)
 	}
 	if c.GetRateLimitedAsResourceExhausted() {
 		f.grpcStatus = telemetry.GRPC(8)
@@ -109,20 +109,20 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP
 }
 
 // A perRoute is a compiled RateLimitPerRoute.
-type perRoute struct {
+type routeConfig struct {
 	filter.NoteList
-	domain     string // if empty, the filter's domain applies
-	rateLimits []route.RateLimit
-	hostLimits route.HostLimitMode
+	domain               string // if empty, the filter's domain applies
+	rateLimits           []route.RateLimit
+	virtualHostLimitMode route.HostLimitMode
 }
 
 func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
-	r := &perRoute{domain: c.GetDomain()}
+	r := &routeConfig{domain: c.GetDomain()}
 	switch c.GetVhRateLimits() {
 	case limitv3.RateLimitPerRoute_INCLUDE:
-		r.hostLimits = route.HostLimitsInclude
+		r.virtualHostLimitMode = route.HostLimitsInclude
 	case limitv3.RateLimitPerRoute_IGNORE:
-		r.hostLimits = route.HostLimitsIgnore
+		r.virtualHostLimitMode = route.HostLimitsIgnore
 	}
 	var err error
 	r.rateLimits, r.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
@@ -143,7 +143,7 @@ type httpFilter struct {
 
 	enabled, enforced, failureModeDeny callout.Fraction
 
-	status, errorStatus                                 int
+	overLimitStatus, errorStatus                        int
 	grpcStatus                                          telemetry.GRPCStatus
 	responseHeaders                                     route.HeaderOps // response_headers_to_add
 	sendLimitedHeader, sendLimitHeaders, sendRetryAfter bool
@@ -155,7 +155,7 @@ type httpFilter struct {
 // A requestState holds the data that the filter keeps for a request until it
 // finishes.
 type requestState struct {
-	headers             []string // alternating response header names and values
+	responseHeaders     []string // alternating response header names and values
 	hasStreamDoneLimits bool     // some limits have apply_on_stream_done
 }
 
@@ -165,7 +165,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
-	if q.hasOtherPhase {
+	if q.hasOtherPhaseLimits {
 		x.SetLocal(f, &requestState{hasStreamDoneLimits: true})
 	}
 	if len(q.descriptors) == 0 {
@@ -204,7 +204,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetLocal(f, &requestState{headers, q.hasOtherPhase})
+		x.SetLocal(f, &requestState{headers, q.hasOtherPhaseLimits})
 	}
 	return filter.Continue
 }
@@ -224,11 +224,11 @@ func (f *httpFilter) replyOverLimit(
 	x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string,
 ) filter.Action {
 	headers = append(headers, f.responseHeaders.HeaderPairs(x.Record)...)
-	if f.sendRetryAfter && f.status == http.StatusTooManyRequests {
+	if f.sendRetryAfter && f.overLimitStatus == http.StatusTooManyRequests {
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
 	return x.Reply(filter.Reply{
-		Status: f.status, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()), Details: "request_rate_limited",
+		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()), Details: "request_rate_limited",
 		Flag: telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
 	})
 }
@@ -240,8 +240,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	for i := 0; i+1 < len(k.headers); i += 2 {
-		x.Response.Fields.Append(k.headers[i], k.headers[i+1])
+	for i := 0; i+1 < len(k.responseHeaders); i += 2 {
+		x.Response.Fields.Append(k.responseHeaders[i], k.responseHeaders[i+1])
 	}
 }
 

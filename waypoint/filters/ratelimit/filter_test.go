@@ -40,7 +40,7 @@ type fakeService struct {
 	mu           sync.Mutex
 	responseJSON string
 	err          error
-	hang         chan struct{} // if not nil, a call closes it and hangs
+	hangStarted  chan struct{} // if not nil, a call closes it and hangs
 	requests     []*servicev3.RateLimitRequest
 	lastMetadata metadata.MD
 	calls        chan struct{}
@@ -52,7 +52,7 @@ func (s *fakeService) ShouldRateLimit(
 	s.mu.Lock()
 	s.requests = append(s.requests, q)
 	s.lastMetadata, _ = metadata.FromIncomingContext(ctx)
-	response, err, hang := s.responseJSON, s.err, s.hang
+	response, err, hang := s.responseJSON, s.err, s.hangStarted
 	s.mu.Unlock()
 	s.calls <- struct{}{}
 	if hang != nil {
@@ -106,7 +106,7 @@ func (s *fakeService) lastRequest() string {
 
 // A fixture holds a running fakeService and a filter compiler whose clusters
 // include one for that service.
-type fixture struct {
+type rateLimitFixture struct {
 	t        *testing.T
 	service  *fakeService
 	compiler filter.Compiler[filter.HTTP]
@@ -115,8 +115,8 @@ type fixture struct {
 
 const filterName = "envoy.filters.http.ratelimit"
 
-func newFixture(t *testing.T) *fixture {
-	w := &fixture{
+func newFixture(t *testing.T) *rateLimitFixture {
+	w := &rateLimitFixture{
 		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)},
 		stats: metrics.NewStats(),
 	}
@@ -157,7 +157,7 @@ func newFixture(t *testing.T) *fixture {
 
 // buildFilter returns a filter that calls the service in the named cluster. Its
 // timeout is long, so that the tests do not depend on timing.
-func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
+func (w *rateLimitFixture) buildFilter(cluster, config string) filter.HTTP {
 	w.t.Helper()
 	if config != "" {
 		config = "," + config
@@ -171,7 +171,7 @@ func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
 const serviceCluster = "outbound|8081||limits.shop"
 
 // newRequest returns a request whose route has the given rate_limits.
-func (w *fixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
+func (w *rateLimitFixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
 	w.t.Helper()
 	rc := ParseJSON(w.t, &routev3.RouteConfiguration{},
 		`{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
@@ -206,7 +206,7 @@ func runFilter(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
 	return r, strings.Join(list, " ")
 }
 
-func (w *fixture) expectCounters(want map[string]uint64) {
+func (w *rateLimitFixture) expectCounters(want map[string]uint64) {
 	w.t.Helper()
 	for name, n := range want {
 		if got, _ := w.stats.Lookup("cluster.shop.ratelimit." + name); got != n {
@@ -330,7 +330,7 @@ func TestServiceFailure(t *testing.T) {
 
 func TestTimeout(t *testing.T) {
 	w := newFixture(t)
-	w.service.update(func(s *fakeService) { s.hang = make(chan struct{}) })
+	w.service.update(func(s *fakeService) { s.hangStarted = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Details != "rate_limiter_error" {
@@ -341,7 +341,7 @@ func TestTimeout(t *testing.T) {
 func TestClientDisconnectsDuringCall(t *testing.T) {
 	w := newFixture(t)
 	hang := make(chan struct{})
-	w.service.update(func(s *fakeService) { s.hang = hang })
+	w.service.update(func(s *fakeService) { s.hangStarted = hang })
 	x := w.newRequest(perUserLimits, "x-user: joe")
 	CallbacksOf(x).Abort = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)

@@ -131,7 +131,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
 	f.Connect(New("GET", "/").Conn)
-	wantCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
+	checkCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
 	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
 		if _, ok := stats.Lookup(name); ok {
 			t.Errorf("there is a counter %s", name)
@@ -266,7 +266,7 @@ func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	if x.Record.Timing.PolicyStart != start || x.Record.Timing.PolicyEnd < telemetry.At(2*time.Second) {
 		t.Errorf("another filter makes it %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
 	}
-	wantCounters(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
+	checkCounters(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
 }
 
 // fakeRouteMetadata provides fixed route metadata in the namespace "shop".

@@ -172,7 +172,7 @@ func (p policySets) Policies() (names []string) {
 
 // resultValues holds the metadata values for a denied and for an allowed
 // request, in that order.
-var resultValues = [2]*structpb.Value{
+var resultMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
@@ -184,7 +184,7 @@ func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, 
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
 	}
-	m.Set(namespace, keys.Result, resultValues[boolToIndex(d.Allowed)])
+	m.Set(namespace, keys.Result, resultMetadataValues[boolToIndex(d.Allowed)])
 }
 
 func boolToIndex(b bool) int {

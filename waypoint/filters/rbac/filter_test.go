@@ -42,7 +42,7 @@ func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.H
 		ParseJSON(t, &httpv3.RBAC{}, config))
 }
 
-func wantCounters(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
+func checkCounters(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
 	t.Helper()
 	for name, n := range want {
 		if got, ok := stats.Lookup(name); !ok || got != n {
@@ -87,7 +87,7 @@ func TestAllowAndDeny(t *testing.T) {
 		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
 		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
 	}
-	wantCounters(t, stats, map[string]uint64{
+	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0,
 	})
 }
@@ -192,7 +192,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 		metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
 		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
-	wantCounters(t, stats, map[string]uint64{
+	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1,
 	})
 }
@@ -389,7 +389,7 @@ func TestNetworkFilter(t *testing.T) {
 		d.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" || d.Flag != 0 {
 		t.Errorf("port 9000: %+v", d)
 	}
-	wantCounters(t, stats, map[string]uint64{
+	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
 	})
 	if len(Notes(f)) != 1 {
@@ -467,7 +467,7 @@ func TestPerRuleStats(t *testing.T) {
 	f.Request(New("GET", "/"))
 	f.Request(New("GET", "/"))
 	f.Request(New("PUT", "/"))
-	wantCounters(t, stats, map[string]uint64{
+	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.r_.allowed": 2, "http.rbac.r_.denied": 1, "http.rbac.shadow_denied": 2,
 		"http.rbac.shadow_allowed":                                1,
 		"http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].allowed": 2, "http.rbac.policy.sh.p.shadow_denied": 2,
@@ -487,7 +487,7 @@ func TestPerRuleStats(t *testing.T) {
 	if _, ok := stats.Lookup("http.rbac.r_.policy.route.allowed"); ok {
 		t.Error("the route did not ask for counters per policy")
 	}
-	wantCounters(t, stats, map[string]uint64{"http.rbac.r_.allowed": 3})
+	checkCounters(t, stats, map[string]uint64{"http.rbac.r_.allowed": 3})
 }
 
 func TestAudit(t *testing.T) {

@@ -22,8 +22,8 @@ type authzQuery struct {
 
 	// These fields record which attributes a decision depended on. See
 	// [filterBase.Reevaluate].
-	readFilterOutput bool // headers, dynamic metadata or custom filter state
-	readRoute        bool // the route's metadata
+	usedFilterOutput  bool // headers, dynamic metadata or custom filter state
+	usedRouteMetadata bool // the route's metadata
 }
 
 var queryPool = sync.Pool{New: func() any { return &authzQuery{} }}
@@ -42,7 +42,7 @@ func newRequestQuery(x *filter.Exchange) *authzQuery {
 	if x.Record.DownstreamDirectRemote.IsValid() {
 		r.RemoteIP, r.AlsoRemoteIP = x.Record.DownstreamRemote.Addr(), r.RemoteIP
 	} else {
-		r.AlsoRemoteIP = x.Claimed
+		r.AlsoRemoteIP = x.UntrustedClientAddr
 	}
 	r.Headers, r.Metadata = q, q
 	return q
@@ -94,14 +94,14 @@ func (q *authzQuery) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.readFilterOutput = true
+	q.usedFilterOutput = true
 	return q.exchange.Request.Nth(name, i)
 }
 
 // FilterState implements [authz.FilterState].
 func (q *authzQuery) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.readFilterOutput = true
+		q.usedFilterOutput = true
 	}
 	if q.exchange != nil {
 		return q.exchange.FilterState(key)
@@ -112,10 +112,10 @@ func (q *authzQuery) FilterState(key string) (string, bool) {
 // Metadata implements [authz.Metadata].
 func (q *authzQuery) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.readFilterOutput = true
+		q.usedFilterOutput = true
 		return q.exchange.Metadata.Struct(namespace)
 	}
-	q.readRoute = true
+	q.usedRouteMetadata = true
 	if q.exchange.Record.Metadata == nil {
 		return nil
 	}

@@ -21,7 +21,7 @@ func TestQueryFillsAllRequestFields(t *testing.T) {
 	x := filtertest.New("GET", "/a")
 	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.RequestedServerName = true, filtertest.Principal, "shop.example"
 	x.IgnorePathParameters = true
-	x.Claimed = netip.MustParseAddr("192.0.2.1")
+	x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.1")
 	q := newRequestQuery(x)
 	request := reflect.ValueOf(&q.request).Elem()
 	for i := range request.NumField() {

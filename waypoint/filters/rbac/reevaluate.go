@@ -37,7 +37,7 @@ func (j *filterBase) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.
 	}
 	defer q.release()
 	d := decideWithSNIVariants(j.Enforced, &q.request)
-	if q.readRoute || stale && q.readFilterOutput {
+	if q.usedRouteMetadata || stale && q.usedFilterOutput {
 		return nil, false
 	}
 	if d.Allowed {

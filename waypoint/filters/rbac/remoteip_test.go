@@ -22,7 +22,7 @@ func TestForwardedAddress(t *testing.T) {
 			x.Record.DownstreamDirectRemote = x.Conn.Remote
 			x.Record.DownstreamRemote = netip.AddrPortFrom(netip.MustParseAddr(forwarded), 0)
 		},
-		"untrusted": func(x *filter.Exchange) { x.Claimed = netip.MustParseAddr(forwarded) },
+		"untrusted": func(x *filter.Exchange) { x.UntrustedClientAddr = netip.MustParseAddr(forwarded) },
 	}
 	for _, c := range []struct {
 		header, principal, address string

@@ -103,7 +103,7 @@ var stringFactories = map[string]bool{
 
 // boolFactory is the factory that parses the value as true or false. Any other
 // value is not set.
-const boolFactory = "envoy.bool"
+const boolFactoryName = "envoy.bool"
 
 // A stateValue is a compiled FilterStateValue.
 type stateValue struct {
@@ -128,7 +128,7 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, e
 	switch {
 	case addressKeys[factory]:
 		e.isAddress = true
-	case factory == boolFactory:
+	case factory == boolFactoryName:
 		e.isBool = true
 	case !stringFactories[factory]:
 		if v.GetFactoryKey() == "" {

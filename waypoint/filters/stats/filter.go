@@ -25,7 +25,7 @@ import (
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
-		return &httpFilter{Named: name, chain: chain, NoteList: notes, streams: streamTracker{chain: chain}}, nil
+		return &httpFilter{Named: name, chainMetrics: chain, NoteList: notes, streams: streamTracker{chainMetrics: chain}}, nil
 	})
 }
 
@@ -33,15 +33,15 @@ func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
 		chain, notes := mesh.Chain(c)
-		return &networkFilter{Named: name, chain: chain, NoteList: notes, sessions: map[sessionKey]*session{}}, nil
+		return &networkFilter{Named: name, chainMetrics: chain, NoteList: notes, sessions: map[sessionKey]*tcpSessionMetrics{}}, nil
 	})
 }
 
 type httpFilter struct {
 	filter.Named
 	filter.NoteList
-	chain   *metrics.Chain
-	streams streamTracker
+	chainMetrics *metrics.Chain
+	streams      streamTracker
 }
 
 // Request starts tracking a gRPC request, so that its messages are reported
@@ -58,7 +58,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response arranges for a tracked gRPC stream's label expressions to be
 // evaluated when the response body starts.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if s, ok := x.Local(f).(*stream); ok && !s.evaluated {
+	if s, ok := x.Local(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
@@ -66,8 +66,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish reports the finished request, and its remaining gRPC messages, to the
 // metrics.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	f.chain.ObserveHTTP(x.Record)
-	s, ok := x.Local(f).(*stream)
+	f.chainMetrics.ObserveHTTP(x.Record)
+	s, ok := x.Local(f).(*grpcStream)
 	if !ok {
 		return
 	}
@@ -82,21 +82,21 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 type networkFilter struct {
 	filter.Named
 	filter.NoteList
-	chain *metrics.Chain
+	chainMetrics *metrics.Chain
 
 	mu       sync.Mutex
-	sessions map[sessionKey]*session
+	sessions map[sessionKey]*tcpSessionMetrics
 }
 
 // A sessionKey identifies a TCP session across its reports.
 type sessionKey struct {
-	connection uint64
-	start      time.Time
+	connID uint64
+	start  time.Time
 }
 
 // A session is the metrics state of an open TCP session. The reports for one
 // session are never concurrent.
-type session struct {
+type tcpSessionMetrics struct {
 	metrics.Connection
 	lastReport time.Duration // measured from the start of the session
 }
@@ -105,7 +105,7 @@ type session struct {
 func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 
 // Interval returns the configured tcp_reporting_duration.
-func (f *networkFilter) Interval() time.Duration { return f.chain.ReportingInterval() }
+func (f *networkFilter) Interval() time.Duration { return f.chainMetrics.ReportingInterval() }
 
 // Report updates the metrics of the TCP session that r describes. A session is
 // counted as opened at its first report, whatever the phase of that report.
@@ -115,7 +115,7 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	s := f.sessions[k]
 	f.mu.Unlock()
 	if s == nil {
-		s = &session{Connection: f.chain.OpenTCP(r)}
+		s = &tcpSessionMetrics{Connection: f.chainMetrics.OpenTCP(r)}
 		if phase != filter.SessionClosed {
 			f.mu.Lock()
 			f.sessions[k] = s
@@ -126,7 +126,7 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	case filter.SessionOngoing:
 		// The caller's timer is imprecise, so a report that is up to 10% early
 		// is accepted.
-		interval := f.chain.ReportingInterval()
+		interval := f.chainMetrics.ReportingInterval()
 		if d, _ := r.Duration.Get(); interval > 0 && d-s.lastReport >= interval-interval/10 {
 			s.lastReport = d
 			s.Connection.Report(r)

@@ -32,7 +32,7 @@ type hostFunction struct {
 	// params has one letter for each parameter: i for a 32-bit integer, I for a
 	// 64-bit integer, p and l for the address and the length of bytes in the
 	// plugin's memory, and o for the address at which a result is stored.
-	params string
+	paramTypes string
 	// call implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
 	call func(in *instance, a []uint64) abiStatus
@@ -42,7 +42,7 @@ type hostFunction struct {
 // the plugin's memory. It also clears the upper half of each 32-bit argument,
 // which is undefined.
 func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
-	for i, kind := range []byte(f.params) {
+	for i, kind := range []byte(f.paramTypes) {
 		if kind != 'I' {
 			a[i] &= math.MaxUint32
 		}
@@ -101,8 +101,8 @@ func hostFunctions() map[string]hostFunction {
 		"proxy_set_shared_data":          {"plpli", setSharedData},
 		"proxy_register_shared_queue":    {"plo", registerQueue},
 		"proxy_resolve_shared_queue":     {"plplo", resolveQueue},
-		"proxy_enqueue_shared_queue":     {"ipl", enqueue},
-		"proxy_dequeue_shared_queue":     {"ioo", dequeue},
+		"proxy_enqueue_shared_queue":     {"ipl", enqueueSharedQueue},
+		"proxy_dequeue_shared_queue":     {"ioo", dequeueSharedQueue},
 		"proxy_define_metric":            {"iplo", defineMetric},
 		"proxy_increment_metric":         {"iI", incrementMetric},
 		"proxy_record_metric":            {"iI", recordMetric},
@@ -128,7 +128,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 			continue
 		}
 		k := known[name]
-		if k.call == nil || len(k.params) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
+		if k.call == nil || len(k.paramTypes) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
 			k = hostFunction{"", func(in *instance, _ []uint64) abiStatus {
 				in.plugin.recordUnimplemented(name)
 				return statusUnimplemented
@@ -138,7 +138,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		b.NewFunctionBuilder().WithGoModuleFunction(
 			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
 				in, _ := ctx.Value(instanceKey{}).(*instance)
-				in.chargeWork(hostCallCost)
+				in.chargeHostCopyBytes(hostCallCostBytes)
 				got := statusInvalidMemoryAccess
 				// A start function runs before in.memory is set.
 				if in.memory != nil && k.validateArgs(in, stack) {
@@ -158,7 +158,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 // the plugin runs again.
 func (in *instance) readBytes(at, length uint64) []byte {
 	b, _ := in.memory.Read(uint32(at), uint32(length)) // validateArgs has checked the range
-	in.chargeWork(len(b))
+	in.chargeHostCopyBytes(len(b))
 	return b
 }
 
@@ -179,15 +179,15 @@ func (in *instance) writeUint64(at, v uint64) abiStatus {
 // copyToPlugin copies b into memory that the plugin allocates. It stores the
 // address of the copy at ptrAddr and its length at lengthAddr.
 func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint64) abiStatus {
-	in.chargeWork(len(b))
+	in.chargeHostCopyBytes(len(b))
 	at, length := uint32(0), uint32(len(b)) // bounded by chargeWork
 	if length > 0 {
-		in.allocStack[0] = uint64(length)
-		if err := in.alloc.CallWithStack(in, in.allocStack[:]); err != nil {
+		in.allocArgs[0] = uint64(length)
+		if err := in.allocFunc.CallWithStack(in, in.allocArgs[:]); err != nil {
 			// The allocator has trapped, so the callback must not continue.
 			panic(err)
 		}
-		at = uint32(in.allocStack[0]) // the upper half is undefined
+		at = uint32(in.allocArgs[0]) // the upper half is undefined
 	}
 	dst, ok := in.memory.Read(at, length)
 	if !ok || at == 0 && length > 0 || in.writeUint32(ptrAddr, at) != statusOK {
@@ -246,7 +246,7 @@ func callForeignFunction(in *instance, a []uint64) abiStatus {
 
 // decodePairs decodes a list of name-value pairs in the ABI's serialization. It
 // returns false if b is malformed.
-func decodePairs(b []byte) (list [][2]string, ok bool) {
+func decodeHeaderPairs(b []byte) (list [][2]string, ok bool) {
 	if len(b) == 0 {
 		return nil, true
 	}

@@ -40,7 +40,7 @@ var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
-		stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.Reserve(),
+		stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.NewReservation(),
 		closed: make(chan struct{}),
 	}
 }

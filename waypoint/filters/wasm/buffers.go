@@ -25,7 +25,7 @@ func findBuffer(in *instance, bufferType uint64) (b *[]byte, body bool) {
 			return &in.callResult.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
-		if in.configBuffer == bufferType {
+		if in.configBufferType == bufferType {
 			return &in.config, false
 		}
 	}
@@ -77,7 +77,7 @@ func setBufferBytes(in *instance, a []uint64) abiStatus {
 		return in.failOnLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
-		in.chargeWork(len(rest))
+		in.chargeHostCopyBytes(len(rest))
 		*b = append(append(make([]byte, 0, len(data)+len(rest)), data...), rest...)
 	case start >= uint64(len(*b)):
 		*b = append(*b, data...)

@@ -56,7 +56,7 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 				return nil, err
 			}
 			a := newSkippedPlugin(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
-			var waitErr *waitError
+			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
 				a.pending = waitErr.pending
 			}
@@ -97,23 +97,23 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	switch {
 	case got == nil:
 		pending.BlocksPush = true
-		return nil, &waitError{errors.New("the module is still being fetched"), pending}
+		return nil, &pluginNotReadyError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
-		return nil, &waitError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
+		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c), func(s *startup) (filter.HTTP, error) {
+	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c), func(s *pluginStartup) (filter.HTTP, error) {
 		p, err := newPlugin(h, got.module, displayName(name, c), c)
 		if err != nil {
 			return nil, err
 		}
-		f := &httpFilter{Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), startup: s, moduleLoad: l}
+		f := &httpFilter{Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l}
 		runtime.AddCleanup(f, (*plugin).shutDown, p)
 		return f, nil
 	})
 	if running, ok := f.(*httpFilter); ok {
 		return h.filters.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
-	if waitErr, ok := errors.AsType[*waitError](err); ok {
+	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the
 		// plugin.
 		over := waitErr.pending.IsDone
@@ -130,8 +130,8 @@ type httpFilter struct {
 	failOpen bool
 	// moduleLoad keeps the module cached while the filter is in use, so that a
 	// new configuration of the plugin does not need the registry.
-	moduleLoad *moduleLoad
-	startup    *startup
+	moduleLoad    *moduleLoad
+	pluginStartup *pluginStartup
 }
 
 // Notes lists the unimplemented host functions that the plugin has called.
@@ -176,10 +176,10 @@ func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginCon
 			key := startupKey{
 				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
-			return h.startFilter(key, displayName(name, plugin), func(s *startup) (filter.HTTP, error) {
+			return h.startFilter(key, displayName(name, plugin), func(s *pluginStartup) (filter.HTTP, error) {
 				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 				if err == nil {
-					fromprogram.Retain(f, s)
+					fromprogram.RetainOwner(f, s)
 				}
 				return f, err
 			})

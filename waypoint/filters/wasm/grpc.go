@@ -79,7 +79,7 @@ func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, 
 		clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
-	metadata, ok := decodePairs(in.readBytes(a[6], a[7]))
+	metadata, ok := decodeHeaderPairs(in.readBytes(a[6], a[7]))
 	if !ok {
 		return nil, "", statusBadArgument
 	}
@@ -107,7 +107,7 @@ func grpcCall(in *instance, a []uint64) abiStatus {
 				return service.Call(ctx, in.plugin.host.Clusters, method, req, out, nil)
 			})
 			if err != nil {
-				in.deliverGRPCClose(token, grpcEndResult(ctx, err))
+				in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
 				return
 			}
 			in.deliverGRPCEvent(token, true, &callResult{head: &message.Head{Status: http.StatusOK}, body: body},
@@ -116,7 +116,7 @@ func grpcCall(in *instance, a []uint64) abiStatus {
 }
 
 // grpcEndResult returns the final status of a gRPC call that ended with err.
-func grpcEndResult(ctx context.Context, err error) *callResult {
+func finalGRPCResult(ctx context.Context, err error) *callResult {
 	var status *rpc.StatusError
 	switch {
 	case err == io.EOF:
@@ -152,7 +152,7 @@ func (in *instance) runGRPCStream(
 	defer d.memory.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
-		in.deliverGRPCClose(token, grpcEndResult(ctx, err))
+		in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
 		return
 	}
 	done := make(chan struct{})
@@ -194,7 +194,7 @@ func (in *instance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token 
 			in.deliverGRPCEvent(token, false, &callResult{body: body}, onGRPCReceive, uint64(len(body)))
 		}
 	}
-	end := grpcEndResult(ctx, err)
+	end := finalGRPCResult(ctx, err)
 	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a rejected or reset stream has none
 	in.deliverGRPCEvent(token, false, end, onGRPCTrailingMetadata,
 		uint64(end.trailers.Len())) // never negative
@@ -205,7 +205,7 @@ func (in *instance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token 
 // given token, unless the plugin has canceled the call. n is the callback's
 // last argument. If last is true, no further events are delivered for the call.
 func (in *instance) deliverGRPCEvent(token uint64, last bool, a *callResult, e pluginCallback, n uint64) {
-	in.invokeRoot(func() bool {
+	in.invokeRootCallback(func() bool {
 		d := in.grpcCalls[token]
 		if last {
 			delete(in.grpcCalls, token)

@@ -27,16 +27,16 @@ const (
 func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapCallHeaders, mapType == mapGRPCInitialMetadata:
-		return callout.NewHeaderView(in.currentResult().head), true
+		return callout.NewHeaderView(in.currentCallResult().head), true
 	case mapType == mapCallTrailers, mapType == mapGRPCTrailingMetadata:
-		return callout.HeaderView{Fields: in.currentResult().trailers}, true
+		return callout.HeaderView{Fields: in.currentCallResult().trailers}, true
 	case mapType >= numHeaderMaps, s == nil:
 		return m, false
-	case s.logging && mapType == mapRequestHeaders:
+	case s.inLogPhase && mapType == mapRequestHeaders:
 		return callout.NewHeaderView(s.x.Request), true
-	case s.logging && mapType == mapResponseHeaders:
+	case s.inLogPhase && mapType == mapResponseHeaders:
 		return callout.NewHeaderView(s.x.Response), true
-	case s.logging:
+	case s.inLogPhase:
 		return m, true
 	case mapType%2 == 0:
 		return callout.NewHeaderView(s.messages[mapType/2].head), false
@@ -53,7 +53,7 @@ func mutableHeaderMap(in *instance, mapType uint64) (callout.HeaderView, bool) {
 	if readOnly || m.Fields == nil {
 		return m, false
 	}
-	in.chargeWork(m.Fields.Len()) // each change scans all headers
+	in.chargeHostCopyBytes(m.Fields.Len()) // each change scans all headers
 	if s := in.currentStream; mapType == mapRequestHeaders && s.ownsExchange {
 		s.x.ClearRoute()
 	}
@@ -97,7 +97,7 @@ func getHeaderMapSize(in *instance, a []uint64) abiStatus {
 }
 
 func setHeaderPairs(in *instance, a []uint64) abiStatus {
-	list, ok := decodePairs(in.readBytes(a[1], a[2]))
+	list, ok := decodeHeaderPairs(in.readBytes(a[1], a[2]))
 	if !ok {
 		return statusBadArgument
 	}

@@ -60,7 +60,7 @@ type host struct {
 	memory *memoryPool
 
 	filters       filter.WeakCache[string, httpFilter] // running plugins, by name and configuration
-	startups      filter.WeakCache[startupKey, startup]
+	startups      filter.WeakCache[startupKey, pluginStartup]
 	startingCount atomic.Int32 // startups in their first attempt
 }
 

@@ -84,7 +84,7 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 // keeps running.
 func TestHostWorkLimitIsPerCallback(t *testing.T) {
 	f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 8000))
-	for i := range 2 * maxHostWork / 8000 {
+	for i := range 2 * maxHostCopyBytes / 8000 {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("request %d: %+v", i, x.TakeReply())

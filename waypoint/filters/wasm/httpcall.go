@@ -27,7 +27,7 @@ const (
 // minCallBodyLimit is the lower bound of the size limit for the response body
 // of a plugin's HTTP call, in bytes. It applies even if the request's buffer
 // limit is lower.
-const minCallBodyLimit = 4 << 20
+const minCallResponseLimit = 4 << 20
 
 // A callResult is the response or the failure of an HTTP or gRPC call that a
 // plugin has made.
@@ -43,10 +43,10 @@ type callResult struct {
 
 // currentResult returns the call result that is being delivered to the plugin,
 // or the zero value if there is none.
-func (in *instance) currentResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
+func (in *instance) currentCallResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
 
 func getCallStatus(in *instance, a []uint64) abiStatus {
-	now := in.currentResult()
+	now := in.currentCallResult()
 	if got := in.writeUint32(a[0], now.status); got != statusOK {
 		return got
 	}
@@ -100,7 +100,7 @@ func callTimeout(millis uint64) time.Duration {
 // httpCall implements proxy_http_call, which sends an HTTP request to a
 // cluster.
 func httpCall(in *instance, a []uint64) abiStatus {
-	headers, ok := decodePairs(in.readBytes(a[2], a[3]))
+	headers, ok := decodeHeaderPairs(in.readBytes(a[2], a[3]))
 	cluster, clusters := string(in.readBytes(a[0], a[1])), in.plugin.host.Clusters
 	// An i32 argument.
 	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 {
@@ -126,7 +126,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 	// A request needs a host, so an empty authority is replaced with the last
 	// part of the cluster's name.
 	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
-	s, maxBody := in.currentStream, minCallBodyLimit
+	s, maxBody := in.currentStream, minCallResponseLimit
 	if s != nil && s.ownsExchange {
 		s.x.InjectTrace(q)
 		maxBody = max(maxBody, s.x.BodyLimit())
@@ -136,8 +136,8 @@ func httpCall(in *instance, a []uint64) abiStatus {
 		func(ctx context.Context, token uint64) { // a 32-bit argument
 			memory := filter.NewReservation(in.plugin.host.Budget)
 			defer memory.Close()
-			head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body,
-				rpc.BodyLimit{Bytes: maxBody, Reserve: memory.Grow})
+			head, text, err := rpc.DoHTTPWithLimit(ctx, clusters, cluster, q, body,
+				rpc.BodyLimit{MaxBytes: maxBody, Reserve: memory.Grow})
 			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
 				s.failOnLimit("the response to an HTTP call")
 				in.unlock()
@@ -147,7 +147,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 			} else if err != nil {
 				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
 			}
-			in.invokeRoot(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
+			in.invokeRootCallback(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
 				countHeaders(head), uint64(len(text)), 0)
 		})
 }

@@ -67,10 +67,10 @@ const rootContextID = 1
 // randomSource supplies a plugin's random bytes. wazero's default source is
 // deterministic, so it would produce the same bytes in every instance of every
 // pod.
-type randomSource struct{ in *instance }
+type randomSource struct{ instance *instance }
 
 func (r randomSource) Read(p []byte) (int, error) {
-	r.in.chargeWork(len(p))
+	r.instance.chargeHostCopyBytes(len(p))
 	return rand.Read(p)
 }
 
@@ -84,13 +84,13 @@ const busyInstanceTimeout = 10 * time.Millisecond
 // it.
 type instance struct {
 	context.Context
-	plugin       *plugin
-	mod          api.Module
-	memory       api.Memory
-	linear       *linearMemory
-	slicesGlobal api.MutableGlobal
-	stackGlobal  api.MutableGlobal
-	alloc        api.Function
+	plugin          *plugin
+	mod             api.Module
+	memory          api.Memory
+	linearMemory    *linearMemory
+	cpuSlicesGlobal api.MutableGlobal
+	stackGlobal     api.MutableGlobal
+	allocFunc       api.Function
 	// Each entry of callbacks is nil until its first call, because it uses 12
 	// KB.
 	callbacks [numCallbacks]api.Function
@@ -104,13 +104,13 @@ type instance struct {
 	// cause.
 	overLimit atomic.Bool
 	// footprint is the memory that the instance needed to start.
-	footprint int64
+	startupMemoryBytes int64
 
 	// The following fields are guarded by mu.
-	stack      [8]uint64
-	allocStack [1]uint64 // argument and result of alloc
-	workLeft   int       // see maxHostWork
-	starting   bool      // the start-up limits apply
+	callArgs          [8]uint64
+	allocArgs         [1]uint64 // argument and result of alloc
+	hostCopyBytesLeft int       // see maxHostWork
+	starting          bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
 	shutdownDone  chan struct{}
@@ -124,8 +124,8 @@ type instance struct {
 	callResult    *callResult               // the result being delivered, or nil
 	// config is the configuration that the plugin may read now. configBuffer is
 	// its buffer type: bufferVMConfig or bufferPluginConfig.
-	config       []byte
-	configBuffer uint64
+	config           []byte
+	configBufferType uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
@@ -161,29 +161,29 @@ func newInstance(p *plugin) (*instance, error) {
 
 func (in *instance) load() error {
 	var err error
-	if in.linear, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
+	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.starting, in.workLeft = true, startupHostWork
-	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linear),
+	in.starting, in.hostCopyBytesLeft = true, maxStartupHostCopyBytes
+	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
 		in.plugin.module.code, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
 	if err != nil {
 		return in.describeError(err)
 	}
 	in.mod, in.memory = mod, mod.Memory()
-	in.slicesGlobal, _ = mod.ExportedGlobal(meter.SlicesGlobal).(api.MutableGlobal)
-	in.stackGlobal, _ = mod.ExportedGlobal(meter.StackGlobal).(api.MutableGlobal)
+	in.cpuSlicesGlobal, _ = mod.ExportedGlobal(meter.FuelSlicesGlobal).(api.MutableGlobal)
+	in.stackGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobal).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
-		if in.alloc == nil {
-			in.alloc = mod.ExportedFunction(name)
+		if in.allocFunc == nil {
+			in.allocFunc = mod.ExportedFunction(name)
 		}
 	}
-	if in.slicesGlobal == nil || in.memory == nil || in.alloc == nil {
+	if in.cpuSlicesGlobal == nil || in.memory == nil || in.allocFunc == nil {
 		return errors.New("not a Proxy-Wasm module: it does not export proxy_on_memory_allocate")
 	}
 	err = in.initialize()
 	in.callbacks[onVMStart], in.callbacks[onConfigure] = nil, nil // They are not called again.
-	in.starting, in.footprint = false, in.linear.reserved
+	in.starting, in.startupMemoryBytes = false, in.linearMemory.reservedBytes
 	return err
 }
 
@@ -202,13 +202,13 @@ func (in *instance) terminate() {
 		// The cause of the termination is already known.
 		_ = in.mod.Close(in)
 	}
-	if in.linear != nil {
-		in.linear.release()
+	if in.linearMemory != nil {
+		in.linearMemory.release()
 	}
 	// Long-lived requests may still point to the instance.
 	clear(in.streams)
 	clear(in.callbacks[:])
-	in.mod, in.memory, in.alloc, in.slicesGlobal, in.stackGlobal = nil, nil, nil, nil, nil
+	in.mod, in.memory, in.allocFunc, in.cpuSlicesGlobal, in.stackGlobal = nil, nil, nil, nil, nil
 }
 
 // terminatedError returns the error for a request whose instance has
@@ -272,7 +272,7 @@ func (in *instance) initialize() error {
 	}
 	for _, name := range entryPoints {
 		if f := in.mod.ExportedFunction(name); f != nil {
-			in.setCallLimits(meter.StartupSlices, startupHostWork)
+			in.setCallLimits(meter.StartupFuelSlices, maxStartupHostCopyBytes)
 			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
 			if _, err := f.Call(in, args...); err != nil {
 				return in.describeError(err)
@@ -282,13 +282,13 @@ func (in *instance) initialize() error {
 	if _, err := in.invoke(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.config, in.configBuffer = in.plugin.vmConfig, bufferVMConfig
+	in.config, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
 	ok, err := in.invoke(nil, onVMStart, rootContextID, uint64(len(in.config)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.config, in.configBuffer = in.plugin.config, bufferPluginConfig
+		in.config, in.configBufferType = in.plugin.config, bufferPluginConfig
 		ok, err = in.invoke(nil, onConfigure, rootContextID, uint64(len(in.config)))
 	}
-	in.config, in.configBuffer = nil, 0
+	in.config, in.configBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
@@ -312,15 +312,15 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 	}
 	switch {
 	case in.starting:
-		in.setCallLimits(meter.StartupSlices, startupHostWork)
+		in.setCallLimits(meter.StartupFuelSlices, maxStartupHostCopyBytes)
 	case s != nil:
-		in.setCallLimits(maxSlices+min(s.bodyBytes/bytesPerSlice, maxBodySlices), maxHostWork+4*s.bodyBytes)
+		in.setCallLimits(maxCPUSlices+min(s.bodyBytes/bodyBytesPerCPUSlice, maxBodyCPUSlices), maxHostCopyBytes+4*s.bodyBytes)
 	default:
-		in.setCallLimits(maxSlices, maxHostWork)
+		in.setCallLimits(maxCPUSlices, maxHostCopyBytes)
 	}
 	in.currentStream = s
-	copy(in.stack[:], args)
-	err := f.CallWithStack(in, in.stack[:])
+	copy(in.callArgs[:], args)
+	err := f.CallWithStack(in, in.callArgs[:])
 	in.currentStream = nil
 	if err != nil {
 		err = in.describeError(err)
@@ -328,7 +328,7 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 		in.terminate()
 		return 0, err
 	}
-	return uint32(in.stack[0]), nil // the upper half is undefined
+	return uint32(in.callArgs[0]), nil // the upper half is undefined
 }
 
 // describeError converts the error of a call into the plugin to a single line
@@ -341,10 +341,10 @@ func (in *instance) describeError(err error) error {
 		return memErr
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
-	if in.slicesGlobal == nil {
+	if in.cpuSlicesGlobal == nil {
 		return errors.New(text)
 	}
-	switch left := int32(in.slicesGlobal.Get()); { // the global is an i32
+	switch left := int32(in.cpuSlicesGlobal.Get()); { // the global is an i32
 	case left == meter.StackExceeded:
 		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
 	case left == meter.TableExceeded:
@@ -387,7 +387,7 @@ func (in *instance) unlock() { in.mu.unlock() }
 // No request waits for the result. a, if non-nil, is the call result that the
 // plugin may read during the callback. shouldDeliver, if non-nil, is called
 // with the lock held, and the callback is skipped if it returns false.
-func (in *instance) invokeRoot(shouldDeliver func() bool, a *callResult, e pluginCallback, args ...uint64) {
+func (in *instance) invokeRootCallback(shouldDeliver func() bool, a *callResult, e pluginCallback, args ...uint64) {
 	if !in.lockIfHealthy() {
 		return
 	}
@@ -422,7 +422,7 @@ func (in *instance) setTickPeriod(period time.Duration) {
 			case <-stop:
 				return
 			case <-t.C:
-				in.invokeRoot(func() bool { return in.stopTicker == stop }, nil, onTick, rootContextID)
+				in.invokeRootCallback(func() bool { return in.stopTicker == stop }, nil, onTick, rootContextID)
 			}
 		}
 	}()

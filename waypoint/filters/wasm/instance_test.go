@@ -167,7 +167,7 @@ func TestSharedQueueIsBounded(t *testing.T) {
 		t.Fatal(got)
 	}
 	for range maxSharedBytes / entryOverhead {
-		if enqueue(in, []uint64{1, 0, 0}) != statusOK {
+		if enqueueSharedQueue(in, []uint64{1, 0, 0}) != statusOK {
 			return
 		}
 	}

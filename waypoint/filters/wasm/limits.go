@@ -31,40 +31,40 @@ func isOutOfMemory(err error) bool {
 const (
 	// maxSlices limits a callback to about one second of CPU time, which covers
 	// a garbage collection in a plugin with a large heap.
-	maxSlices = 2000
+	maxCPUSlices = 2000
 	// bytesPerSlice is the number of body bytes for which a callback gets one
 	// extra slice. The allowance grows with the bodies that the plugin has
 	// seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
-	bytesPerSlice = 2
+	bodyBytesPerCPUSlice = 2
 	// maxBodySlices limits the extra slices for bodies to about a minute.
-	maxBodySlices = 120_000
+	maxBodyCPUSlices = 120_000
 )
 
 // maxHostWork limits the bytes that host functions copy for one callback, apart
 // from bodies. The meter sees only the plugin's own code, so a loop of host
 // calls would otherwise run for minutes.
-const maxHostWork = 64 << 20
+const maxHostCopyBytes = 64 << 20
 
 // startupHostWork replaces maxHostWork while a plugin starts.
-const startupHostWork = 16 * maxHostWork
+const maxStartupHostCopyBytes = 16 * maxHostCopyBytes
 
 // hostCallCost is the work, in bytes, that is charged for every host call. It
 // lets a callback make about 65,000 host calls.
-const hostCallCost = 1 << 10
+const hostCallCostBytes = 1 << 10
 
 // setCallLimits sets the CPU slices and the host work that the next call into
 // the plugin may use.
 func (in *instance) setCallLimits(slices, work int) {
-	in.slicesGlobal.Set(uint64(slices)) // slices is positive
+	in.cpuSlicesGlobal.Set(uint64(slices)) // slices is positive
 	in.stackGlobal.Set(0)
-	in.workLeft = work
+	in.hostCopyBytesLeft = work
 }
 
 // chargeWork counts bytes of work that the host does for the plugin. If the
 // work exceeds the limit, it panics, which wazero turns into a trap.
-func (in *instance) chargeWork(bytes int) {
-	if in.workLeft -= bytes; in.workLeft < 0 {
+func (in *instance) chargeHostCopyBytes(bytes int) {
+	if in.hostCopyBytesLeft -= bytes; in.hostCopyBytesLeft < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
@@ -101,7 +101,7 @@ func (in *instance) reserveAddedBytes(n int) bool {
 		return true
 	}
 	if s.memory == nil && s.ownsExchange {
-		s.memory = s.x.Reserve()
+		s.memory = s.x.NewReservation()
 	}
 	if s.memory == nil || !s.memory.Resize(s.addedBytes) {
 		s.failOnLimit("buffered data")

@@ -67,14 +67,14 @@ func TestLimitsFailClosed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		idle := h.memory.used
+		idle := h.memory.usedBytes
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
 		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
 			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
-		if h.memory.used >= idle {
-			t.Errorf("%s: %d bytes are reserved, and %d were before", module, h.memory.used, idle)
+		if h.memory.usedBytes >= idle {
+			t.Errorf("%s: %d bytes are reserved, and %d were before", module, h.memory.usedBytes, idle)
 		}
 		runtime.KeepAlive(f)
 	}
@@ -96,10 +96,10 @@ func TestLimitFailsOtherBodies(t *testing.T) {
 
 func TestModuleTooLargeToCompile(t *testing.T) {
 	const size = 4 << 20
-	peak, _ := compileCost(size, meter.Size{Code: size / 4 * 3})
+	peak, _ := estimateCompileMemory(size, meter.ModuleSize{CodeBytes: size / 4 * 3})
 	for limit, wantFit := range map[int64]bool{64: false, 128: true} {
 		ran := false
-		err := newMemoryPool(mebibytes(limit)).withTransient("compiling", peak, func() { ran = true })
+		err := newMemoryPool(mebibytes(limit)).withTransientMemory("compiling", peak, func() { ran = true })
 		if ran != wantFit || isOutOfMemory(err) == wantFit {
 			t.Errorf("with %d MiB: ran = %t, error %v", limit, ran, err)
 		}
@@ -115,7 +115,7 @@ func TestStartupIsRetried(t *testing.T) {
 	h.retryDelay = 10 * time.Millisecond
 	config := filePluginConfig(t, "wat/large-memory.wasm", "")
 	_, err := compilePlugin(t, h.compiler(), "wasm", config)
-	waitErr, ok := errors.AsType[*waitError](err)
+	waitErr, ok := errors.AsType[*pluginNotReadyError](err)
 	if !ok || !isOutOfMemory(err) {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func TestShutdownReleasesMemory(t *testing.T) {
 		runtime.GC()
 		h.memory.mu.Lock()
 		defer h.memory.mu.Unlock()
-		return h.memory.used == 0
+		return h.memory.usedBytes == 0
 	})
 	if _, after, _ := strings.Cut(log.String(), "flushed"); !strings.Contains(after, "deleted") {
 		t.Errorf("want proxy_done and then proxy_on_delete, got:\n%s", log)

@@ -23,8 +23,8 @@ const instanceOverhead = 256 << 10
 // compileCost estimates the peak memory for compiling a module of the given
 // length, and the memory that the compiled module keeps. The factors were
 // measured with plugins written in Rust and Go.
-func compileCost(length int, size meter.Size) (peak, retained int64) {
-	return 16*size.Code + 4*int64(length), 8*size.Code + int64(length)
+func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained int64) {
+	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
 }
 
 // A memoryPool accounts for the memory that plugins keep between requests:
@@ -39,8 +39,8 @@ type memoryPool struct {
 
 	mu             sync.Mutex
 	transientFreed sync.Cond // signals that transient has decreased
-	used           int64
-	transient      int64
+	usedBytes      int64
+	transientBytes int64
 }
 
 func newMemoryPool(limit func() int64) *memoryPool {
@@ -78,17 +78,17 @@ func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	limit := p.limit()
-	if free := min(limit/2-p.used, limit/4*3-p.used-extra); n > free {
+	if free := min(limit/2-p.usedBytes, limit/4*3-p.usedBytes-extra); n > free {
 		return &memoryError{purpose, n, free, limit}
 	}
-	p.used += n
+	p.usedBytes += n
 	return nil
 }
 
 func (p *memoryPool) release(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.used -= n
+	p.usedBytes -= n
 }
 
 // canSpare reports whether the pool can spare n bytes for an additional
@@ -97,28 +97,28 @@ func (p *memoryPool) release(n int64) {
 func (p *memoryPool) canSpare(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.used+n <= p.limit()/3
+	return p.usedBytes+n <= p.limit()/3
 }
 
 // withTransient runs f, which needs n bytes until it returns. It waits for
 // other calls of withTransient if there is not enough memory for both. It
 // returns a *memoryError without running f if n bytes would not be free even
 // after those calls.
-func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
+func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
 		limit := p.limit()
-		free := limit/4*3 - p.used
+		free := limit/4*3 - p.usedBytes
 		if n > free {
 			p.mu.Unlock()
 			return &memoryError{purpose, n, free, limit}
 		}
-		if n <= free-p.transient {
+		if n <= free-p.transientBytes {
 			break
 		}
 		p.transientFreed.Wait()
 	}
-	p.transient += n
+	p.transientBytes += n
 	p.mu.Unlock()
 	defer func() {
 		if n > p.limit()/8 {
@@ -128,7 +128,7 @@ func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.transient -= n
+		p.transientBytes -= n
 		p.transientFreed.Broadcast()
 	}()
 	f()
@@ -137,22 +137,22 @@ func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 
 // reclaimUnused runs the garbage collector, which releases the plugins and
 // modules that are no longer configured.
-func reclaimUnused() { runtime.GC() }
+func collectUnusedPlugins() { runtime.GC() }
 
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's
 // allocator interfaces in order to account for growth.
 type linearMemory struct {
-	pool     *memoryPool
-	initial  int64
-	buffer   []byte
-	reserved int64 // in the pool, including the instance's overhead
+	pool          *memoryPool
+	initialBytes  int64
+	buffer        []byte
+	reservedBytes int64 // in the pool, including the instance's overhead
 }
 
 // newLinearMemory reserves the memory that a new instance of a module of the
 // given size needs, and returns its linear memory.
-func newLinearMemory(pool *memoryPool, size meter.Size) (*linearMemory, error) {
-	m := &linearMemory{pool: pool, initial: size.Memory, reserved: size.Memory + size.Tables + instanceOverhead}
-	if err := pool.reserve("an instance of the plugin", m.reserved, 0); err != nil {
+func newLinearMemory(pool *memoryPool, size meter.ModuleSize) (*linearMemory, error) {
+	m := &linearMemory{pool: pool, initialBytes: size.InitialMemoryBytes, reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverhead}
+	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {
 		return nil, err
 	}
 	return m, nil
@@ -160,7 +160,7 @@ func newLinearMemory(pool *memoryPool, size meter.Size) (*linearMemory, error) {
 
 // Allocate implements [experimental.MemoryAllocator].
 func (m *linearMemory) Allocate(_, _ uint64) experimental.LinearMemory {
-	m.buffer = make([]byte, 0, m.initial)
+	m.buffer = make([]byte, 0, m.initialBytes)
 	return m
 }
 
@@ -171,7 +171,7 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 	needed, current := int64(size), int64(cap(m.buffer)) // at most 4 GiB
 	if needed > current {
 		// A plugin that leaks must leave some of the pool to the others.
-		ceiling := max(m.pool.limit()/4, m.initial+m.pool.limit()/8)
+		ceiling := max(m.pool.limit()/4, m.initialBytes+m.pool.limit()/8)
 		if needed > ceiling {
 			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, "+
 				"which depends on the waypoint's memory limit", ceiling>>20)))
@@ -180,7 +180,7 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 		if err := m.pool.reserve("the plugin's growing memory", capacity-current, current); err != nil {
 			panic(err)
 		}
-		m.reserved += capacity - current
+		m.reservedBytes += capacity - current
 		m.buffer = append(make([]byte, 0, capacity), m.buffer...)
 	}
 	m.buffer = m.buffer[:size]
@@ -192,6 +192,6 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 func (*linearMemory) Free() {}
 
 func (m *linearMemory) release() {
-	m.pool.release(m.reserved)
-	m.buffer, m.reserved = nil, 0
+	m.pool.release(m.reservedBytes)
+	m.buffer, m.reservedBytes = nil, 0
 }

@@ -33,12 +33,12 @@ type module struct {
 	// empty string.
 	legacyABI   bool
 	hasCallback [numCallbacks]bool
-	size        meter.Size
+	size        meter.ModuleSize
 
 	// unimplemented holds the names of the unimplemented host functions that
 	// the module has called.
-	unimplemented      sync.Map
-	unimplementedCount atomic.Int32
+	calledUnimplemented sync.Map
+	unimplementedCount  atomic.Int32
 }
 
 // compileWithinLimit compiles a module and reserves its memory from pool. It
@@ -48,9 +48,9 @@ func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
 	if err != nil {
 		return nil, err
 	}
-	peak, retained := compileCost(len(bytes), size)
+	peak, retained := estimateCompileMemory(len(bytes), size)
 	purpose := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
-	if memErr := pool.withTransient(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
+	if memErr := pool.withTransientMemory(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
 		return nil, memErr
 	}
 	if err == nil {
@@ -180,7 +180,7 @@ func (h *host) maxModuleBytes() int64 {
 
 // addSizeHint adds the settings that determine the size limit to an error about
 // a module that is too large. It returns other errors unchanged.
-func addSizeHint(err error) error {
+func addSizeLimitHint(err error) error {
 	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
 		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
 			"and at most ISTIO_WASM_MAX_BINARY_SIZE_BYTES", err)
@@ -196,7 +196,7 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	defer func() { _ = f.Close() }()
 	out, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err == nil && int64(len(out)) > limit {
-		err = addSizeHint(&fetch.TooLargeError{Limit: limit})
+		err = addSizeLimitHint(&fetch.TooLargeError{Limit: limit})
 	}
 	return out, err
 }
@@ -235,10 +235,10 @@ func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to wea
 			s.MaxBytes = h.maxModuleBytes()
 			bytes, err = h.Fetcher.FetchModule(context.Background(), s)
 		}
-		got := &loadResult{err: addSizeHint(err)}
+		got := &loadResult{err: addSizeLimitHint(err)}
 		if err == nil {
 			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
-				reclaimUnused()
+				collectUnusedPlugins()
 			}
 		}
 		l := to.Value()
@@ -262,7 +262,7 @@ func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to wea
 		}
 		time.Sleep(pause)
 		if isOutOfMemory(got.err) {
-			reclaimUnused()
+			collectUnusedPlugins()
 		}
 		if to.Value() == nil {
 			return

@@ -89,7 +89,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 		return p
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
-	var waits *waitError
+	var waits *pluginNotReadyError
 	if !errors.As(err, &waits) || waits.pending.BlocksPush {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
-	fetching, ok := errors.AsType[*waitError](err)
+	fetching, ok := errors.AsType[*pluginNotReadyError](err)
 	if !ok {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
@@ -150,7 +150,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 
 	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
-	var fetchErr *waitError
+	var fetchErr *pluginNotReadyError
 	if !errors.As(err, &fetchErr) || fetchErr.pending.BlocksPush || !strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
 	}

@@ -31,14 +31,14 @@ type plugin struct {
 	environment        map[string]string
 	log                *slog.Logger
 
-	instances atomic.Pointer[[]*instance]
-	mu        sync.Mutex // held while adding or removing instances
-	growing   atomic.Bool
-	closed    chan struct{} // closed when the plugin is no longer used
+	instances      atomic.Pointer[[]*instance]
+	mu             sync.Mutex // held while adding or removing instances
+	addingInstance atomic.Bool
+	closed         chan struct{} // closed when the plugin is no longer used
 	// startErr is the error of the last instance that failed to start, at
 	// failedAt. Both are guarded by mu.
 	startErr           error
-	failedAt           time.Time
+	startFailedAt      time.Time
 	allowStopIteration bool         // allow_on_headers_stop_iteration
 	lastErrorLog       atomic.Int64 // Unix time in seconds
 	lastCallToken      atomic.Uint32
@@ -125,9 +125,9 @@ func (p *plugin) acquireInstance() (*instance, error) {
 		}
 	}
 	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) &&
-		p.host.memory.canSpare(all[0].footprint) && p.growing.CompareAndSwap(false, true) {
+		p.host.memory.canSpare(all[0].startupMemoryBytes) && p.addingInstance.CompareAndSwap(false, true) {
 		go func() {
-			defer p.growing.Store(false)
+			defer p.addingInstance.Store(false)
 			if err := p.addInstance(); err != nil {
 				p.reportError(err)
 			}
@@ -153,18 +153,18 @@ func (p *plugin) acquireInstance() (*instance, error) {
 // It starts a new instance only if all are broken.
 func (p *plugin) healthyInstance() (*instance, error) {
 	// The lock is held while another instance starts, which can take seconds.
-	if in := p.anyHealthy(); in != nil {
+	if in := p.anyHealthyInstance(); in != nil {
 		return in, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if in := p.anyHealthy(); in != nil {
+	if in := p.anyHealthyInstance(); in != nil {
 		return in, nil
 	}
 	return p.addInstanceLocked()
 }
 
-func (p *plugin) anyHealthy() *instance {
+func (p *plugin) anyHealthyInstance() *instance {
 	all, first := *p.instances.Load(), int(p.nextInstance.Add(1))
 	for i := range all {
 		if in := all[(first+i)%len(all)]; !in.broken.Load() {
@@ -191,11 +191,11 @@ func (p *plugin) addInstanceLocked() (*instance, error) {
 	}
 	// Starting may take seconds, so queued requests share the result of a
 	// failure.
-	if p.startErr != nil && time.Since(p.failedAt) < time.Second {
+	if p.startErr != nil && time.Since(p.startFailedAt) < time.Second {
 		return nil, p.startErr
 	}
 	in, err := newInstance(p)
-	if p.startErr, p.failedAt = err, time.Now(); err != nil {
+	if p.startErr, p.startFailedAt = err, time.Now(); err != nil {
 		return nil, err
 	}
 	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()), func(in *instance) bool { return in.broken.Load() })
@@ -230,7 +230,7 @@ func (p *plugin) reportError(err error) {
 // recordUnimplemented records that the plugin has called an unimplemented host
 // function. The first call of each function is logged.
 func (p *plugin) recordUnimplemented(function string) {
-	if _, known := p.module.unimplemented.LoadOrStore(function, true); !known {
+	if _, known := p.module.calledUnimplemented.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
 		p.module.unimplementedCount.Add(1)
 		p.host.notifyChange()
@@ -240,7 +240,7 @@ func (p *plugin) recordUnimplemented(function string) {
 // notes returns one note for each unimplemented host function that the module
 // has called.
 func (m *module) notes() (out []string) {
-	m.unimplemented.Range(func(key, _ any) bool {
+	m.calledUnimplemented.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))
 		return true
 	})

@@ -69,9 +69,9 @@ func compilePlugin(
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
-		var waitErr *waitError
+		var waitErr *pluginNotReadyError
 		if a, ok := f.(*skippedPlugin); ok && a.pending != nil {
-			waitErr = &waitError{pending: a.pending}
+			waitErr = &pluginNotReadyError{pending: a.pending}
 		}
 		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.pending.BlocksPush {
 			return f, err
@@ -311,7 +311,7 @@ func BenchmarkPlugin(b *testing.B) {
 		x.Request.Fields.DelName("x-a")
 		f.Request(x)
 		f.Finish(x)
-		filtertest.CallbacksOf(x).End()
+		filtertest.CallbacksOf(x).EndRequest()
 	}
 }
 
@@ -327,11 +327,11 @@ func FuzzPairs(f *testing.F) {
 	}
 	f.Add(writePairs([][2]string{{"a", "b"}, {"", ""}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		list, ok := decodePairs(b)
+		list, ok := decodeHeaderPairs(b)
 		if !ok {
 			return
 		}
-		again, ok := decodePairs(writePairs(list))
+		again, ok := decodeHeaderPairs(writePairs(list))
 		if !ok || !slices.Equal(list, again) {
 			t.Errorf("%q became %q", list, again)
 		}

@@ -54,7 +54,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	}
 	r := s.recordSnapshot
 	if s.ownsExchange {
-		r = s.record()
+		r = s.telemetryRecord()
 		if v, ok := s.x.FilterState(filterStatePrefix + path[0]); ok {
 			return []byte(v), true
 		}
@@ -71,7 +71,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.ownsExchange && !s.logging && s.messages[dirResponse].head == nil {
+		if s.ownsExchange && !s.inLogPhase && s.messages[dirResponse].head == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.x.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
@@ -97,7 +97,7 @@ func setProperty(in *instance, a []uint64) abiStatus {
 		s.properties = map[string]string{}
 	}
 	s.properties[name] = string(value)
-	if s.ownsExchange && !s.logging {
+	if s.ownsExchange && !s.inLogPhase {
 		s.x.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
 	}
 	return statusOK

@@ -31,10 +31,10 @@ type sharedValue struct {
 // A sharedQueue passes messages from any plugin to the instance that has
 // registered the queue.
 type sharedQueue struct {
-	vmID, name  string
-	messages    [][]byte
-	consumer    *instance // the instance that registered it last
-	unannounced int       // messages not yet announced to consumer
+	vmID, name           string
+	messages             [][]byte
+	consumer             *instance // the instance that registered it last
+	pendingNotifications int       // messages not yet announced to consumer
 }
 
 // notifyConsumer calls proxy_on_queue_ready in the consumer of q once for each
@@ -44,10 +44,10 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 		s.mu.Lock()
 		in := q.consumer
 		s.mu.Unlock()
-		in.invokeRoot(nil, nil, onQueueReady, rootContextID, token)
+		in.invokeRootCallback(nil, nil, onQueueReady, rootContextID, token)
 		s.mu.Lock()
-		q.unannounced--
-		more = q.unannounced > 0
+		q.pendingNotifications--
+		more = q.pendingNotifications > 0
 		s.mu.Unlock()
 	}
 }
@@ -148,7 +148,7 @@ func (s *sharedStore) queueByToken(token uint64) *sharedQueue {
 	return nil
 }
 
-func enqueue(in *instance, a []uint64) abiStatus {
+func enqueueSharedQueue(in *instance, a []uint64) abiStatus {
 	value := in.readBytes(a[1], a[2])
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
@@ -161,13 +161,13 @@ func enqueue(in *instance, a []uint64) abiStatus {
 		return in.failOnLimit("shared data")
 	}
 	q.messages = append(q.messages, slices.Clone(value))
-	if q.unannounced++; q.unannounced == 1 {
+	if q.pendingNotifications++; q.pendingNotifications == 1 {
 		go all.notifyConsumer(q, a[0])
 	}
 	return statusOK
 }
 
-func dequeue(in *instance, a []uint64) abiStatus {
+func dequeueSharedQueue(in *instance, a []uint64) abiStatus {
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
 	q := all.queueByToken(a[0])

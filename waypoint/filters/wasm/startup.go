@@ -17,10 +17,10 @@ const quickStartTimeout = 250 * time.Millisecond
 
 // A startup creates a filter in the background. Filters keep their startup
 // alive, so a plugin starts once for as long as its configuration is in use.
-type startup struct {
-	result    atomic.Pointer[startupResult] // nil until the first attempt ends
-	awaited   atomic.Bool                   // a chain has been compiled without a filter
-	firstDone chan struct{}                 // closed when result is first set
+type pluginStartup struct {
+	result           atomic.Pointer[startupResult] // nil until the first attempt ends
+	chainWaiting     atomic.Bool                   // a chain has been compiled without a filter
+	firstAttemptDone chan struct{}                 // closed when result is first set
 }
 
 type startupResult struct {
@@ -39,12 +39,12 @@ type startupKey struct {
 // the filter is not available. The filter must keep a reference to the startup
 // that is passed to create.
 func (h *host) startFilter(
-	key startupKey, name string, create func(*startup) (filter.HTTP, error),
+	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
 	var launch bool
-	s, _ := h.startups.GetOrCreate(key, func() (*startup, error) {
+	s, _ := h.startups.GetOrCreate(key, func() (*pluginStartup, error) {
 		launch = true
-		return &startup{firstDone: make(chan struct{})}, nil
+		return &pluginStartup{firstAttemptDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
 	wait := launch && h.startingCount.Add(1) == 1
@@ -52,15 +52,15 @@ func (h *host) startFilter(
 		go h.startWithRetry(s, create)
 	}
 	if h.Offline {
-		<-s.firstDone
+		<-s.firstAttemptDone
 	} else if wait {
 		select {
-		case <-s.firstDone:
+		case <-s.firstAttemptDone:
 		case <-time.After(quickStartTimeout):
 		}
 	}
 	if s.result.Load() == nil {
-		s.awaited.Store(true)
+		s.chainWaiting.Store(true)
 	}
 	got := s.result.Load()
 	pending := &filter.Pending{
@@ -69,9 +69,9 @@ func (h *host) startFilter(
 	switch {
 	case got == nil:
 		pending.BlocksPush = true
-		return nil, &waitError{errors.New("the plugin is still starting"), pending}
+		return nil, &pluginNotReadyError{errors.New("the plugin is still starting"), pending}
 	case got.err != nil:
-		return nil, &waitError{got.err, pending}
+		return nil, &pluginNotReadyError{got.err, pending}
 	}
 	return got.filter, nil
 }
@@ -79,18 +79,18 @@ func (h *host) startFilter(
 // startWithRetry calls create. If there is not enough memory, it retries for as
 // long as the plugin is configured, because a previous version of the plugin
 // may still hold memory.
-func (h *host) startWithRetry(s *startup, create func(*startup) (filter.HTTP, error)) {
+func (h *host) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
 	target := weak.Make(s)
 	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
-		reclaimUnused()
+		collectUnusedPlugins()
 		s = target.Value()
 	}
 }
 
 // attemptStart calls create, stores its result in s, and reports whether to
 // retry.
-func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, error)) (retry bool) {
+func (h *host) attemptStart(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
@@ -99,9 +99,9 @@ func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, erro
 		first := s.result.Swap(got) == nil
 		if first {
 			h.startingCount.Add(-1)
-			close(s.firstDone)
+			close(s.firstAttemptDone)
 		}
-		if first && s.awaited.Load() || !first && !retry {
+		if first && s.chainWaiting.Load() || !first && !retry {
 			h.notifyChange()
 		}
 	}()
@@ -111,10 +111,10 @@ func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, erro
 
 // A waitError explains why a plugin's filter is not available yet, and holds
 // the [filter.Pending] that signals a change.
-type waitError struct {
+type pluginNotReadyError struct {
 	error
 	pending *filter.Pending
 }
 
-func (e *waitError) Unwrap() error            { return e.error }
-func (e *waitError) Pending() *filter.Pending { return e.pending }
+func (e *pluginNotReadyError) Unwrap() error            { return e.error }
+func (e *pluginNotReadyError) Pending() *filter.Pending { return e.pending }

@@ -33,7 +33,7 @@ func closeStream(in *instance, a []uint64) abiStatus {
 }
 
 func clearRouteCache(in *instance, _ []uint64) abiStatus {
-	if s := in.currentStream; s != nil && s.ownsExchange && !s.logging {
+	if s := in.currentStream; s != nil && s.ownsExchange && !s.inLogPhase {
 		s.x.ClearRoute()
 	}
 	return statusOK
@@ -44,13 +44,13 @@ func sendLocalResponse(in *instance, a []uint64) abiStatus {
 	details := in.readBytes(a[1], a[2])
 	body := in.readBytes(a[3], a[4])
 	packed := in.readBytes(a[5], a[6])
-	added, ok := decodePairs(packed)
+	added, ok := decodeHeaderPairs(packed)
 	status := a[0]
 	if !ok || status < 200 || status > 599 {
 		return statusBadArgument
 	}
 	s := in.currentStream
-	if s == nil || s.logging || s.finished {
+	if s == nil || s.inLogPhase || s.finished {
 		return statusOK // as in Envoy
 	}
 	if !in.reserveAddedBytes(len(details) + len(body) + len(packed)) {

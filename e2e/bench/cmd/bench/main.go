@@ -30,22 +30,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-type options struct {
-	rows, subjects, jsonFile, waypointBinary string
-	proxyCPUs, loadCPUs, profileDir          string
-	seconds, warmupSeconds                   float64
-	rounds                                   int
-	check, slack, list, debug                bool
-	set, reportFile, earlierRuns             string
+type commandFlags struct {
+	scenarioNames, proxyNames, jsonFile, waypointBinary string
+	proxyCPUs, loadCPUs, profileDir                     string
+	measureSeconds, warmupSeconds                       float64
+	rounds                                              int
+	checkTargets, allowSlack, listScenarios, debug      bool
+	scenarioSet, reportFile, earlierReportFiles         string
 }
 
 func main() {
-	var o options
-	flag.StringVar(&o.rows, "rows", "", "rows to measure, separated by commas; empty: those of -set")
-	flag.StringVar(&o.set, "set", bench.SetUsual, "rows to measure: short, usual or full")
-	flag.StringVar(&o.subjects, "subjects", "envoy,waypoint",
+	var o commandFlags
+	flag.StringVar(&o.scenarioNames, "rows", "", "rows to measure, separated by commas; empty: those of -set")
+	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "rows to measure: short, usual or full")
+	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint",
 		"what to measure, in this order: envoy, waypoint, nethttp; ratios are to the first")
-	flag.Float64Var(&o.seconds, "seconds", 5, "length of a measurement, in seconds")
+	flag.Float64Var(&o.measureSeconds, "seconds", 5, "length of a measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 1, "load before a measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds; medians are taken over them")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "processors of the proxy; empty: all")
@@ -55,12 +55,12 @@ func main() {
 	flag.StringVar(&o.profileDir, "profiles", "",
 		"directory for CPU and heap profiles of the waypoint; empty: none, as for figures to keep")
 	flag.StringVar(&o.reportFile, "report", "", "file for the report in Markdown; empty: none")
-	flag.StringVar(&o.earlierRuns, "from", "",
+	flag.StringVar(&o.earlierReportFiles, "from", "",
 		"raw data of earlier runs on this machine, separated by commas, whose rounds count too")
-	flag.BoolVar(&o.check, "check", false,
+	flag.BoolVar(&o.checkTargets, "check", false,
 		"exit with 1 if a target of the rows is missed; rows of such a target are measured in more rounds first")
-	flag.BoolVar(&o.slack, "slack", false, "with -check: figures may be worse than their targets by a third")
-	flag.BoolVar(&o.list, "list", false, "list the rows and end")
+	flag.BoolVar(&o.allowSlack, "slack", false, "with -check: figures may be worse than their targets by a third")
+	flag.BoolVar(&o.listScenarios, "list", false, "list the rows and end")
 	flag.BoolVar(&o.debug, "debug", false, "log what the connections of load and backend have to say")
 	flag.Parse()
 	if o.debug {
@@ -75,9 +75,9 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, o options) error {
-	if o.list {
-		for _, r := range bench.Rows() {
+func run(ctx context.Context, o commandFlags) error {
+	if o.listScenarios {
+		for _, r := range bench.Scenarios() {
 			extra := ""
 			if r.FullSetOnly {
 				extra = " (extra)"
@@ -86,10 +86,10 @@ func run(ctx context.Context, o options) error {
 		}
 		return nil
 	}
-	var rows []bench.Row
+	var rows []bench.Scenario
 	var err error
-	if o.rows != rowGrowth {
-		if rows, err = bench.SelectRows(o.rows, o.set); err != nil {
+	if o.scenarioNames != costGrowthScenario {
+		if rows, err = bench.SelectScenarios(o.scenarioNames, o.scenarioSet); err != nil {
 			return err
 		}
 	}
@@ -106,41 +106,41 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	subjects, err := makeSubjects(ctx, o, root, tmp)
+	subjects, err := makeProxiesUnderTest(ctx, o, root, tmp)
 	if err != nil {
 		return err
 	}
 	for _, s := range subjects {
-		report.Subjects = append(report.Subjects, s.Name)
+		report.ProxyNames = append(report.ProxyNames, s.Name)
 	}
-	report.Reference = report.Subjects[0]
+	report.ReferenceProxy = report.ProxyNames[0]
 
-	if err := loadEarlierRuns(report, o.earlierRuns); err != nil {
+	if err := loadEarlierRuns(report, o.earlierReportFiles); err != nil {
 		return err
 	}
-	if report.Growth, err = measureGrowth(ctx, o.rows, root); err != nil {
+	if report.CostGrowth, err = measureCostGrowth(ctx, o.scenarioNames, root); err != nil {
 		return err
 	}
 	measured := measureRounds(ctx, lab, rows, subjects, o.rounds, report)
-	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool {
-		return s.Name == bench.SubjectWaypoint
-	}); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
-		var left bench.Growth
+	if i := slices.IndexFunc(subjects, func(s proxyproc.ProxyKind) bool {
+		return s.Name == bench.ProxyWaypoint
+	}); i >= 0 && measured == nil && len(report.CostGrowth) > 0 && o.scenarioSet != bench.ScenarioSetShort {
+		var left bench.CostGrowth
 		left, measured = lab.MeasureRetainedMemory(ctx, subjects[i])
-		report.Growth = append(report.Growth, left)
+		report.CostGrowth = append(report.CostGrowth, left)
 	}
 	report.Summarize()
 	// Other processes on the machine may have caused a miss. Run more rounds of
 	// the affected rows, so that their medians are more reliable.
-	for more := 0; o.check && measured == nil && more < maxExtraRounds && len(report.Check(rows, o.slack)) > 0; more++ {
-		measured = measureRounds(ctx, lab, report.MissedRows(rows, o.slack), subjects, 1, report)
+	for more := 0; o.checkTargets && measured == nil && more < maxExtraRounds && len(report.CheckTargets(rows, o.allowSlack)) > 0; more++ {
+		measured = measureRounds(ctx, lab, report.ScenariosMissingTargets(rows, o.allowSlack), subjects, 1, report)
 		report.Summarize()
 	}
-	kept := errors.Join(saveRawData(report, o.jsonFile, root), writeMarkdown(report, rows, o))
-	if err := errors.Join(measured, kept, report.Print(os.Stdout)); err != nil || !o.check {
+	kept := errors.Join(saveReportJSON(report, o.jsonFile, root), writeMarkdown(report, rows, o))
+	if err := errors.Join(measured, kept, report.Print(os.Stdout)); err != nil || !o.checkTargets {
 		return err
 	}
-	if bad := report.Check(rows, o.slack); len(bad) > 0 {
+	if bad := report.CheckTargets(rows, o.allowSlack); len(bad) > 0 {
 		return errors.New("not reached:\n" + strings.Join(bad, "\n"))
 	}
 	fmt.Println("every target of these rows is reached")
@@ -149,25 +149,25 @@ func run(ctx context.Context, o options) error {
 
 // rowGrowth is the value of -rows that selects only the growth table. Every set
 // of rows also includes that table.
-const rowGrowth = "growth"
+const costGrowthScenario = "growth"
 
 // measureGrowth runs the growth benchmarks, which need no proxy. It returns nil
 // if rows selects specific scenarios. The benchmarks can use all CPUs, because
 // this process is pinned only afterward.
-func measureGrowth(ctx context.Context, rows, root string) ([]bench.Growth, error) {
-	if rows != "" && rows != rowGrowth {
+func measureCostGrowth(ctx context.Context, rows, root string) ([]bench.CostGrowth, error) {
+	if rows != "" && rows != costGrowthScenario {
 		return nil, nil
 	}
-	return bench.MeasureGrowth(ctx, root)
+	return bench.MeasureCostGrowth(ctx, root)
 }
 
 // newLabAndReport returns a lab configured from o and a report without samples.
-func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
+func newLabAndReport(o commandFlags) (*bench.Lab, *bench.Report, error) {
 	lab, err := bench.NewLab()
 	if err != nil {
 		return nil, nil, err
 	}
-	lab.Window = time.Duration(o.seconds * float64(time.Second))
+	lab.MeasureDuration = time.Duration(o.measureSeconds * float64(time.Second))
 	lab.Warmup = time.Duration(o.warmupSeconds * float64(time.Second))
 	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
 		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil { // not sensitive
@@ -183,7 +183,7 @@ func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("-load-cpus: %w", err)
 	}
-	report.Machine.ProxyCPUs, report.Machine.LoadCPUs = lab.ProxyCPUs, own
+	report.Machine.ProxyCPUs, report.Machine.LoadGeneratorCPUs = lab.ProxyCPUs, own
 	debug.SetGCPercent(400) // trade memory for load generator CPU
 	return lab, report, nil
 }
@@ -203,9 +203,9 @@ func parseCPUList(list string) ([]int, error) {
 	return out, nil
 }
 
-func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc.Subject, error) {
-	var out []proxyproc.Subject
-	for name := range strings.SplitSeq(o.subjects, ",") {
+func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string) ([]proxyproc.ProxyKind, error) {
+	var out []proxyproc.ProxyKind
+	for name := range strings.SplitSeq(o.proxyNames, ",") {
 		switch name {
 		case "envoy":
 			binary, err := envoy.Binary(ctx)
@@ -240,19 +240,19 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc
 // conditions on the machine affect all of them. Rows that are compared with
 // each other are measured consecutively.
 func measureRounds(
-	ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int,
+	ctx context.Context, lab *bench.Lab, rows []bench.Scenario, subjects []proxyproc.ProxyKind, rounds int,
 	report *bench.Report,
 ) error {
-	if own := report.Machine.LoadCPUs; len(own) > 0 {
+	if own := report.Machine.LoadGeneratorCPUs; len(own) > 0 {
 		if err := proxyproc.PinToCPUs(own); err != nil {
 			return err
 		}
 	}
 	for range rounds {
-		for _, group := range bench.GroupComparedRows(rows) {
+		for _, group := range bench.GroupComparedScenarios(rows) {
 			for _, s := range subjects {
 				for _, row := range group {
-					if err := measureOne(ctx, lab, row, s, report); err != nil {
+					if err := measureScenario(ctx, lab, row, s, report); err != nil {
 						return err
 					}
 				}
@@ -262,8 +262,8 @@ func measureRounds(
 	return nil
 }
 
-func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.Subject, report *bench.Report) error {
-	round := report.Rounds(row.Name, s.Name) + 1
+func measureScenario(ctx context.Context, lab *bench.Lab, row bench.Scenario, s proxyproc.ProxyKind, report *bench.Report) error {
+	round := report.RoundCount(row.Name, s.Name) + 1
 	sample, err := lab.Measure(ctx, s, row)
 	var left *bench.SkipError
 	if errors.As(err, &left) {
@@ -293,12 +293,12 @@ func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.
 const maxExtraRounds = 4
 
 // writeMarkdown writes the Markdown report to o.reportFile, if that is set.
-func writeMarkdown(report *bench.Report, rows []bench.Row, o options) error {
+func writeMarkdown(report *bench.Report, rows []bench.Scenario, o commandFlags) error {
 	if o.reportFile == "" {
 		return nil
 	}
 	command := "make bench"
-	if o.set == bench.SetFull {
+	if o.scenarioSet == bench.ScenarioSetFull {
 		command = "make bench-full"
 	}
 	f, err := os.Create(o.reportFile)
@@ -325,7 +325,7 @@ func loadEarlierRuns(report *bench.Report, files string) error {
 			return fmt.Errorf("-from %s: %w", file, err)
 		}
 		for _, s := range kept.Samples {
-			s.Round = report.Rounds(s.Row, s.Subject) + 1
+			s.Round = report.RoundCount(s.Scenario, s.ProxyName) + 1
 			report.Samples = append(report.Samples, s)
 		}
 	}
@@ -334,7 +334,7 @@ func loadEarlierRuns(report *bench.Report, files string) error {
 
 // saveRawData writes report as JSON to path, or to .cache/bench under root if
 // path is empty. It also saves the partial results of a failed run.
-func saveRawData(report *bench.Report, path, root string) error {
+func saveReportJSON(report *bench.Report, path, root string) error {
 	if len(report.Samples) == 0 {
 		return nil
 	}

@@ -30,17 +30,17 @@ const (
 	protocolTCP   = "tcp"
 )
 
-type options struct {
-	listen, pod, certDir, principal, method, protocol string
+type commandFlags struct {
+	listenAddr, podAddr, certDir, allowedPrincipal, allowedMethod, protocol string
 }
 
 func main() {
-	var o options
-	flag.StringVar(&o.listen, "listen", "", "address of the HBONE port")
-	flag.StringVar(&o.pod, "pod", "", "address of the pod, ip:port; HBONE is spoken to port 15008")
+	var o commandFlags
+	flag.StringVar(&o.listenAddr, "listen", "", "address of the HBONE port")
+	flag.StringVar(&o.podAddr, "pod", "", "address of the pod, ip:port; HBONE is spoken to port 15008")
 	flag.StringVar(&o.certDir, "certs", "", "directory with cert-chain.pem, key.pem and root-cert.pem")
-	flag.StringVar(&o.principal, "principal", "", "the only client that is let in; empty: any")
-	flag.StringVar(&o.method, "method", http.MethodGet, "the only method that is let in")
+	flag.StringVar(&o.allowedPrincipal, "principal", "", "the only client that is let in; empty: any")
+	flag.StringVar(&o.allowedMethod, "method", http.MethodGet, "the only method that is let in")
 	flag.StringVar(&o.protocol, "protocol", protocolHTTP, "what the service's port is: http, http2 or tcp")
 	flag.Parse()
 	if err := run(o); err != nil {
@@ -48,28 +48,28 @@ func main() {
 	}
 }
 
-func run(o options) error {
+func run(o commandFlags) error {
 	tlsConfig, err := loadTLS(o.certDir)
 	if err != nil {
 		return err
 	}
-	dial, err := newTunnelDialer(o.pod, tlsConfig)
+	dial, err := newTunnelDialer(o.podAddr, tlsConfig)
 	if err != nil {
 		return err
 	}
 	inner := &tunnelListener{conns: make(chan net.Conn)}
 	go func() {
 		if o.protocol == protocolTCP {
-			serveTCP(inner, o.principal, dial)
+			serveTCP(inner, o.allowedPrincipal, dial)
 			return
 		}
 		s := &http.Server{
 			Handler: enforcePolicy(o, newReverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0,
-			Protocols: protocols(o, true),
+			Protocols: httpProtocols(o, true),
 		}
 		log.Fatal(s.Serve(inner))
 	}()
-	outer := &http.Server{Addr: o.listen, TLSConfig: tlsConfig, Handler: inner, ReadHeaderTimeout: 10 * time.Second}
+	outer := &http.Server{Addr: o.listenAddr, TLSConfig: tlsConfig, Handler: inner, ReadHeaderTimeout: 10 * time.Second}
 	if err := http2.ConfigureServer(outer, &http2.Server{MaxConcurrentStreams: 100}); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func run(o options) error {
 // protocols returns the HTTP versions for the server side or the upstream side
 // of the proxy. On an http2 port, clients may use either version, and the pod
 // receives HTTP/2.
-func protocols(o options, server bool) *http.Protocols {
+func httpProtocols(o commandFlags, server bool) *http.Protocols {
 	var p http.Protocols
 	p.SetUnencryptedHTTP2(o.protocol == protocolHTTP2)
 	p.SetHTTP1(server || o.protocol == protocolHTTP)
@@ -142,14 +142,14 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 
 // newReverseProxy returns a reverse proxy whose upstream connections are
 // tunnels opened by dial.
-func newReverseProxy(o options, dial dialFunc) http.Handler {
+func newReverseProxy(o commandFlags, dial dialFunc) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", o.pod, r.In.Host
+			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", o.podAddr, r.In.Host
 		},
 		FlushInterval: -1,
 		Transport: &http.Transport{
-			MaxIdleConnsPerHost: 10_000, DisableCompression: true, Protocols: protocols(o, false),
+			MaxIdleConnsPerHost: 10_000, DisableCompression: true, Protocols: httpProtocols(o, false),
 			DialContext: func(context.Context, string, string) (net.Conn, error) { return dial() },
 		},
 	}
@@ -187,10 +187,10 @@ func withPrincipal(ctx context.Context, c net.Conn) context.Context {
 
 // enforcePolicy returns a handler that passes requests with the configured
 // method and principal to next, and denies all others.
-func enforcePolicy(o options, next http.Handler) http.Handler {
+func enforcePolicy(o commandFlags, next http.Handler) http.Handler {
 	denied := []byte("RBAC: access denied")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == o.method && (o.principal == "" || r.Context().Value(principalKey{}) == o.principal) {
+		if r.Method == o.allowedMethod && (o.allowedPrincipal == "" || r.Context().Value(principalKey{}) == o.allowedPrincipal) {
 			next.ServeHTTP(w, r)
 			return
 		}

@@ -23,13 +23,13 @@ import (
 func main() {
 	page := flag.String("page", "", "the document that has the table between its markers")
 	flag.Parse()
-	if err := run(*page, flag.Arg(0)); err != nil {
+	if err := updateResultsTable(*page, flag.Arg(0)); err != nil {
 		fmt.Fprintln(os.Stderr, "table:", err)
 		os.Exit(1)
 	}
 }
 
-func run(page, dir string) error {
+func updateResultsTable(page, dir string) error {
 	if page == "" || dir == "" {
 		return errors.New("usage: table -page PAGE FOLDER")
 	}

@@ -1,4 +1,4 @@
-# Each rate limit case has its own requests, which go through both proxies. See limitCase in
+# Each rate limit case has its own requests, which go through both proxies. See rateLimitCase in
 # compare_test.go. A limit that is checked in the request to the rate limit service ends with the
 # request ID.
 

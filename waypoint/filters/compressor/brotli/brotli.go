@@ -41,8 +41,8 @@ func compile(config proto.Message) (compressor.Settings, error) {
 		return compressor.Settings{}, errors.New("not a Brotli configuration")
 	}
 	o := brotli.WriterOptions{
-		Quality: int(xdsvalue.Or(c.GetQuality(), defaultQuality)),
-		LGWin:   int(xdsvalue.Or(c.GetWindowBits(), defaultWindowBits)),
+		Quality: int(xdsvalue.ValueOr(c.GetQuality(), defaultQuality)),
+		LGWin:   int(xdsvalue.ValueOr(c.GetWindowBits(), defaultWindowBits)),
 	}
 	return compressor.Settings{
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },

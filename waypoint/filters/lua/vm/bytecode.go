@@ -2,25 +2,25 @@ package vm
 
 // A funcProto is a compiled Lua function, from which closures are created.
 type funcProto struct {
-	code      []instruction
-	positions []sourcePos // one for each instruction
-	names     []string    // for error messages; names[0] is ""
-	constants []Value
-	children  []*funcProto
-	captures  []upvalueSource // the upvalues of a new closure
-	chunkName string
-	line      int
-	params    int
-	registers int
-	variadic  bool
-	size      int // in bytes, without children and string constants
-	mark      uint32
+	code           []instruction
+	positions      []sourcePos // one for each instruction
+	operandNames   []string    // for error messages; names[0] is ""
+	constants      []Value
+	children       []*funcProto
+	upvalueSources []upvalueSource // the upvalues of a new closure
+	chunkName      string
+	line           int
+	paramCount     int
+	registerCount  int
+	variadic       bool
+	size           int // in bytes, without children and string constants
+	gcMark         uint32
 }
 
 // A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
-	line  int32
-	names [2]int32 // the operands' indexes in funcProto.names
+	line               int32
+	operandNameIndexes [2]int32 // the operands' indexes in funcProto.names
 }
 
 // An upvalueSource identifies the register or the upvalue of the enclosing
@@ -52,8 +52,8 @@ const (
 	opSetUpvalue               // upvalue a = RK[b]
 	opGetGlobal                // R[a] = env[RK[b]]
 	opSetGlobal                // env[RK[b]] = RK[c]
-	opGet                      // R[a] = RK[b][RK[c]]
-	opSet                      // R[a][RK[b]] = RK[c]
+	opGetIndexed               // R[a] = RK[b][RK[c]]
+	opSetIndexed               // R[a][RK[b]] = RK[c]
 	opMethod                   // R[a], R[a+1] = RK[b][RK[c]], RK[b]
 	opNewTable                 // R[a] = a table with room for b elements and c entries
 	opSetItem                  // R[a][b] = RK[c], in a constructor

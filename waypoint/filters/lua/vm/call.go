@@ -22,15 +22,15 @@ type Thread struct {
 	// The thread cannot yield while it is positive.
 	nativeCalls int
 	// yieldCount is the number of values that the last yield left below top.
-	yieldCount   int
-	scratchBytes int // see ChargeScratch
-	mark         uint32
+	yieldedValueCount int
+	scratchBytes      int // see ChargeScratch
+	gcMark            uint32
 
 	// These fields are used only by tasks.
 	host                   any
-	keptBytes              int  // see ChargeRetained
-	allocated              int  // bytes, in total
-	exposed                bool // the script has a reference to the task
+	retainedBytes          int  // see ChargeRetained
+	allocatedBytes         int  // bytes, in total
+	visibleToScript        bool // the script has a reference to the task
 	nextTask, previousTask *Thread
 }
 
@@ -46,24 +46,24 @@ const (
 // A frame is an active function call. Its positions are indexes into the
 // thread's stack.
 type frame struct {
-	fn      *function
-	slot    int32 // where the function was when it was called
-	base    int32 // register 0, or the first argument of a Native
-	pc      int32 // the next instruction
-	varargs int32 // how many extra arguments lie just below base
+	fn           *function
+	functionSlot int32 // where the function was when it was called
+	base         int32 // register 0, or the first argument of a Native
+	pc           int32 // the next instruction
+	varargCount  int32 // how many extra arguments lie just below base
 	// concatLast is the stack slot of the last operand of a concatenation that
 	// a metamethod has interrupted, or 0 if there is none.
-	concatLast int32
-	results    resultTarget
-	protection protection
+	lastConcatSlot int32
+	results        resultTarget
+	catchMode      errorCatchMode
 }
 
 // A resultTarget describes where the results of a call are stored and how the
 // caller continues.
 type resultTarget struct {
-	at   int32
-	want int32 // or allResults
-	then continuation
+	firstSlot    int32
+	wantedCount  int32 // or allResults
+	continuation continuation
 }
 
 const allResults = -1
@@ -74,8 +74,8 @@ const allResults = -1
 type continuation uint8
 
 const (
-	thenContinue continuation = iota
-	thenSucceed               // the caller is pcall, and returns true and the results
+	thenContinue    continuation = iota
+	thenFinishPcall              // the caller is pcall, and returns true and the results
 	// thenSkipIfTrue means that the caller is in a comparison, and skips its
 	// jump if the result is truthy.
 	thenSkipIfTrue
@@ -84,12 +84,12 @@ const (
 	thenConcat // the caller resumes its concatenation
 )
 
-type protection uint8
+type errorCatchMode uint8
 
 const (
-	unprotected protection = iota
-	byPcall
-	byXpcall // the handler is at the frame's base
+	unprotected errorCatchMode = iota
+	protectedByPcall
+	protectedByXpcall // the handler is at the frame's base
 )
 
 // resultsPending is returned by a Native that has yielded or has started
@@ -99,21 +99,21 @@ const resultsPending = -1
 const (
 	// maxStack and maxFrames allow at least the recursion that fits into
 	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
-	maxStack  = 1 << 17
-	maxFrames = 24_000
+	maxStackSlots = 1 << 17
+	maxFrames     = 24_000
 	// maxDepth limits recursion on the Go stack. bytesPerDepth is an estimate
 	// of the stack memory that one level uses.
-	maxDepth      = 1000
-	bytesPerDepth = 2 << 10
+	maxGoStackDepth = 1000
+	bytesPerDepth   = 2 << 10
 	// errorSteps is the number of steps charged for the Go panic that raises an
 	// error.
-	errorSteps = 300
+	stepsPerError = 300
 )
 
 // stackExtent returns the end of the part of the stack that is in use.
 func (t *Thread) stackExtent() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
-		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registers)
+		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registerCount)
 	}
 	return t.top
 }
@@ -126,10 +126,10 @@ func (t *Thread) ensureStack(n int) {
 }
 
 func (t *Thread) growStack(n int) {
-	if n > maxStack {
-		t.raiseOverflow()
+	if n > maxStackSlots {
+		t.raiseStackOverflow()
 	}
-	size := min(max(n+4, 2*len(t.stack)), maxStack)
+	size := min(max(n+4, 2*len(t.stack)), maxStackSlots)
 	t.alloc(size * valueSize)
 	stack := make([]Value, size)
 	copy(stack, t.stack)
@@ -138,14 +138,14 @@ func (t *Thread) growStack(n int) {
 
 func (t *Thread) growFrames() {
 	if len(t.frames) >= maxFrames {
-		t.raiseOverflow()
+		t.raiseStackOverflow()
 	}
 	size := min(max(2*len(t.frames), 4), maxFrames)
 	t.alloc(size * frameSize)
 	t.frames = append(make([]frame, 0, size), t.frames...)
 }
 
-func (t *Thread) raiseOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
+func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
 
 // enterCall calls the value in the given stack slot with the args values that
 // follow it. A Native runs immediately. A Lua function only gets a frame, which
@@ -163,24 +163,24 @@ func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	base, varargs := slot+1, 0
 	p := fn.proto
 	if p != nil {
-		t.ensureStack(t.top + p.registers)
-		if args < p.params {
-			clear(t.stack[t.top : base+p.params])
+		t.ensureStack(t.top + p.registerCount)
+		if args < p.paramCount {
+			clear(t.stack[t.top : base+p.paramCount])
 		} else if p.variadic {
-			copy(t.stack[t.top:], t.stack[base:base+p.params])
-			base, varargs = t.top, args-p.params
+			copy(t.stack[t.top:], t.stack[base:base+p.paramCount])
+			base, varargs = t.top, args-p.paramCount
 		}
 	}
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
-	f.fn, f.slot, f.base, f.pc, f.varargs = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.concatLast, f.results, f.protection = 0, results, unprotected
+	f.fn, f.functionSlot, f.base, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
+	f.lastConcatSlot, f.results, f.catchMode = 0, results, unprotected
 	if p != nil {
 		return
 	}
 	t.base, t.args = base, args
 	scratch := t.scratchBytes
-	t.steps -= 4
+	t.remainingSteps -= 4
 	n := fn.native(t)
 	t.scratchBytes = scratch
 	if n != resultsPending {
@@ -207,10 +207,10 @@ func (t *Thread) returnFromCall(first, n int) {
 	for {
 		to := t.frames[len(t.frames)-1].results
 		t.frames = t.frames[:len(t.frames)-1]
-		at, want := int(to.at), int(to.want)
+		at, want := int(to.firstSlot), int(to.wantedCount)
 		if want == allResults {
 			want = n
-			t.steps -= n / 4
+			t.remainingSteps -= n / 4
 		}
 		for i := range want {
 			if i < n {
@@ -220,19 +220,19 @@ func (t *Thread) returnFromCall(first, n int) {
 			}
 		}
 		t.top = at + want
-		switch to.then {
-		case thenSucceed:
+		switch to.continuation {
+		case thenFinishPcall:
 			t.stack[at-1] = Bool(true)
 			first, n = at-1, n+1
 			continue
 		case thenSkipIfTrue, thenSkipIfFalse:
-			if t.stack[at].Truthy() == (to.then == thenSkipIfTrue) {
+			if t.stack[at].Truthy() == (to.continuation == thenSkipIfTrue) {
 				t.frames[len(t.frames)-1].pc++
 			}
 		case thenConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.concatLast = to.at
+			caller.lastConcatSlot = to.firstSlot
 		}
 		return
 	}
@@ -242,17 +242,17 @@ func (t *Thread) returnFromCall(first, n int) {
 // or the thread yields. It handles the errors that a pcall above floor catches.
 // It returns any other error and leaves the frames in place.
 func (t *Thread) run(floor int, start func()) *Error {
-	nested, depth, scratch := t.nativeCalls, t.depth, t.scratchBytes
+	nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.scratchBytes
 	err := t.runRecovering(floor, start)
-	for err != nil && err.Aborted == nil {
+	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
-		for catcher >= floor && t.frames[catcher].protection == unprotected {
+		for catcher >= floor && t.frames[catcher].catchMode == unprotected {
 			catcher--
 		}
 		if catcher < floor {
 			break
 		}
-		t.nativeCalls, t.depth, t.scratchBytes = nested, depth, scratch
+		t.nativeCalls, t.goStackDepth, t.scratchBytes = nested, depth, scratch
 		value := err.value
 		err = t.runRecovering(floor, func() { t.catchError(catcher, value) })
 	}
@@ -265,9 +265,9 @@ func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
 		case nil:
 		case *Error:
 			err = r
-			t.steps -= errorSteps
+			t.remainingSteps -= stepsPerError
 		default:
-			err = &Error{Aborted: fmt.Errorf("%w: %v", ErrInternal, r)}
+			err = &Error{AbortReason: fmt.Errorf("%w: %v", ErrInternal, r)}
 		}
 	}()
 	start()
@@ -278,23 +278,23 @@ func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
 // catchError makes the pcall or xpcall in frame i return false and the error
 // value.
 func (t *Thread) catchError(i int, value Value) {
-	base, how := int(t.frames[i].base), t.frames[i].protection
-	t.frames[i].protection = unprotected
-	if how == byXpcall {
+	base, how := int(t.frames[i].base), t.frames[i].catchMode
+	t.frames[i].catchMode = unprotected
+	if how == protectedByXpcall {
 		// The handler runs on top of the failed calls, so that it can produce a
 		// traceback. If they have filled the stack, half of them make room.
-		full := t.top > maxStack/2 || len(t.frames) > maxFrames/2
+		full := t.top > maxStackSlots/2 || len(t.frames) > maxFrames/2
 		if keep := (i + 1 + len(t.frames)) / 2; full && keep < len(t.frames) {
-			t.frames, t.top = t.frames[:keep], int(t.frames[keep].slot)
+			t.frames, t.top = t.frames[:keep], int(t.frames[keep].functionSlot)
 		}
 		t.top = t.stackExtent()
-		nested, depth, scratch := t.nativeCalls, t.depth, t.scratchBytes
+		nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.scratchBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
-			if err.Aborted != nil {
+			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nativeCalls, t.depth, t.scratchBytes = nested, depth, scratch
+			t.nativeCalls, t.goStackDepth, t.scratchBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
@@ -307,18 +307,18 @@ func (t *Thread) catchError(i int, value Value) {
 // incDepth accounts for one more level of recursion on the Go stack. It aborts
 // the task if the depth exceeds maxDepth.
 func (t *Thread) incDepth() {
-	if t.depth++; t.depth > maxDepth {
+	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
 		Abort(ErrNestingLimit)
 	}
 	t.SpendSteps(10)
-	if t.depth > 16 {
+	if t.goStackDepth > 16 {
 		t.alloc(bytesPerDepth)
 	}
 	t.scratchBytes += bytesPerDepth
 }
 
 func (t *Thread) decDepth() {
-	t.depth--
+	t.goStackDepth--
 	t.scratchBytes -= bytesPerDepth
 }
 
@@ -348,7 +348,7 @@ func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 	base, args := t.base, t.args
 	t.incDepth()
 	t.nativeCalls++
-	start := func() { t.enterCall(slot, t.top-slot-1, resultTarget{at: int32(slot), want: 1}) }
+	start := func() { t.enterCall(slot, t.top-slot-1, resultTarget{firstSlot: int32(slot), wantedCount: 1}) }
 	if err := t.run(len(t.frames), start); err != nil {
 		return Value{}, err
 	}
@@ -362,20 +362,20 @@ func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 // values that are passed to t. Afterwards, the t.yieldCount values below t.top
 // are the values that t yielded or returned.
 func (t *Thread) resume(push func()) *Error {
-	previous, depth := t.current, t.depth
-	t.current, t.status = t, statusRunning
+	previous, depth := t.runningThread, t.goStackDepth
+	t.runningThread, t.status = t, statusRunning
 	err := t.run(0, func() {
 		first := t.top
 		push()
 		if len(t.frames) > 0 {
 			t.returnFromCall(first, t.top-first)
 		} else if t.top > 0 {
-			t.enterCall(0, t.top-1, resultTarget{want: allResults})
+			t.enterCall(0, t.top-1, resultTarget{wantedCount: allResults})
 		}
 	})
-	t.current, t.depth = previous, depth
+	t.runningThread, t.goStackDepth = previous, depth
 	if t.status != statusSuspended {
-		t.status, t.yieldCount = statusDead, t.top
+		t.status, t.yieldedValueCount = statusDead, t.top
 	}
 	return err
 }
@@ -386,6 +386,6 @@ func (t *Thread) Yield(n int) int {
 	if t.nativeCalls > 0 {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
-	t.status, t.yieldCount = statusSuspended, n
+	t.status, t.yieldedValueCount = statusSuspended, n
 	return resultsPending
 }

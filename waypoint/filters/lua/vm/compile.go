@@ -9,12 +9,12 @@ import (
 // Load compiles source into a function, or raises a syntax error. chunk names
 // the source in error messages. observe, if not nil, is called for each name
 // that the source uses without declaring it.
-func (t *Thread) Load(chunk, source string, observe func(Reference)) Value {
+func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
 	scratch := t.scratchBytes
 	t.ChargeScratch(3 * len(source)) // the contents of string literals
 	t.SpendSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
-	p := parser{lexer: lexer{t: t, chunkName: strings.Clone(chunk), source: source, line: 1}, observe: observe}
+	p := parser{lexer: lexer{t: t, chunkName: strings.Clone(chunk), source: source, line: 1}, onReference: observe}
 	if p.peek(0) == '#' { // a "#!" line
 		p.skipLine()
 	}
@@ -39,30 +39,30 @@ type compileUnit struct {
 // temporary values follow them.
 type compiler struct {
 	*compileUnit
-	parent       *compiler
-	node         *functionNode
-	out          *funcProto
-	freeRegister int // the first unused register
-	block        *block
-	constants    map[Value]int32
-	upvalues     map[*variable]int32
-	names        map[string]int32
+	parent             *compiler
+	node               *functionNode
+	out                *funcProto
+	freeRegister       int // the first unused register
+	block              *lexicalBlock
+	constants          map[Value]int32
+	upvalues           map[*variable]int32
+	operandNameIndexes map[string]int32
 }
 
 // A block is a lexical scope that is being compiled.
-type block struct {
-	parent        *block
+type lexicalBlock struct {
+	parent        *lexicalBlock
 	firstRegister int // its first register
 	isLoop        bool
-	breaks        []int
+	breakJumps    []int
 	labels        map[string]int           // positions in the code
 	gotos         map[string][]pendingGoto // unresolved gotos, by label
 }
 
 // A pendingGoto is a goto statement whose label has not been found yet.
 type pendingGoto struct {
-	pc, line int
-	free     int // registers in use at the goto
+	pc, line       int
+	registersInUse int // registers in use at the goto
 }
 
 const (
@@ -74,10 +74,10 @@ const (
 
 func (c *compiler) compile(node *functionNode) *funcProto {
 	p := &funcProto{
-		chunkName: c.chunkName, line: node.line, params: len(node.params), variadic: node.variadic, names: []string{""},
+		chunkName: c.chunkName, line: node.line, paramCount: len(node.params), variadic: node.variadic, operandNames: []string{""},
 	}
 	c.node, c.out = node, p
-	c.constants, c.upvalues, c.names = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
+	c.constants, c.upvalues, c.operandNameIndexes = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
 	c.openBlock(false)
 	c.reserveRegisters(len(node.params), node.line)
 	c.bindVariables(node.params, 0, node.line)
@@ -86,8 +86,8 @@ func (c *compiler) compile(node *functionNode) *funcProto {
 	c.emit(opReturn, 0, 0, 0, node.endLine)
 
 	p.code, p.positions = slices.Clone(p.code), slices.Clone(p.positions)
-	p.size += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.names)*16 +
-		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) + 8*(cap(p.children)+cap(p.captures))
+	p.size += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
+		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) + 8*(cap(p.children)+cap(p.upvalueSources))
 	c.t.ChargeScratch(p.size)
 	return p
 }
@@ -97,22 +97,22 @@ func (c *compiler) compile(node *functionNode) *funcProto {
 func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string) int {
 	o := sourcePos{line: int32(line)}
 	for i, name := range names {
-		index, ok := c.names[name]
+		index, ok := c.operandNameIndexes[name]
 		if !ok {
-			index = c.addName(name)
-			c.names[name] = index
+			index = c.addOperandName(name)
+			c.operandNameIndexes[name] = index
 		}
-		o.names[i] = index
+		o.operandNameIndexes[i] = index
 	}
 	c.out.code = append(c.out.code, instruction{op, uint16(a), b, cc})
 	c.out.positions = append(c.out.positions, o)
 	return len(c.out.code) - 1
 }
 
-func (c *compiler) addName(name string) int32 {
-	c.out.names = append(c.out.names, name)
+func (c *compiler) addOperandName(name string) int32 {
+	c.out.operandNames = append(c.out.operandNames, name)
 	c.out.size += len(name)
-	return int32(len(c.out.names) - 1)
+	return int32(len(c.out.operandNames) - 1)
 }
 
 func (c *compiler) nextPC() int { return len(c.out.code) }
@@ -137,7 +137,7 @@ func (c *compiler) useRegisters(end, line int) {
 	if end > maxRegisters {
 		c.failAt(line, "function or expression too complex")
 	}
-	c.out.registers = max(c.out.registers, end)
+	c.out.registerCount = max(c.out.registerCount, end)
 }
 
 // bindVariables assigns consecutive registers, starting at first, to variables.
@@ -181,15 +181,15 @@ func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 	if v.owner != c.parent.node {
 		from = upvalueSource{index: c.parent.upvalueIndex(v, line)}
 	}
-	if index = int32(len(c.out.captures)); index == maxLocals {
+	if index = int32(len(c.out.upvalueSources)); index == maxLocals {
 		c.failAt(line, "function at line %d has more than %d upvalues", c.node.line, maxLocals)
 	}
-	c.upvalues[v], c.out.captures = index, append(c.out.captures, from)
+	c.upvalues[v], c.out.upvalueSources = index, append(c.out.upvalueSources, from)
 	return index
 }
 
 func (c *compiler) openBlock(loop bool) {
-	c.block = &block{parent: c.block, firstRegister: c.freeRegister, isLoop: loop}
+	c.block = &lexicalBlock{parent: c.block, firstRegister: c.freeRegister, isLoop: loop}
 }
 
 // closeBlock ends the current block. The block's break statements jump to the
@@ -197,13 +197,13 @@ func (c *compiler) openBlock(loop bool) {
 func (c *compiler) closeBlock() {
 	b := c.block
 	c.block, c.freeRegister = b.parent, b.firstRegister
-	c.patchJumps(c.nextPC(), b.breaks...)
+	c.patchJumps(c.nextPC(), b.breakJumps...)
 	for label, jumps := range b.gotos {
 		for _, j := range jumps {
 			if c.block == nil {
 				c.failAt(j.line, "undefined label '%s'", label)
 			}
-			j.free = b.firstRegister
+			j.registersInUse = b.firstRegister
 			c.resolveGoto(label, j)
 		}
 	}
@@ -237,7 +237,7 @@ func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	}
 	b.labels[s.label] = c.nextPC()
 	for _, j := range b.gotos[s.label] {
-		if j.free < c.freeRegister && !atEnd {
+		if j.registersInUse < c.freeRegister && !atEnd {
 			c.failAt(j.line, "<goto %s> jumps into the scope of a local variable", s.label)
 		}
 		c.patchJumps(c.nextPC(), j.pc)

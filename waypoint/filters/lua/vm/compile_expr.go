@@ -8,8 +8,8 @@ import "strings"
 // sees a value that f has assigned to a. To match that, a captured variable
 // stays in its cell until loadOperand is called.
 type operand struct {
-	rk     int32
-	inCell bool // rk is the register of a cell
+	registerOrConstant int32
+	inCell             bool // rk is the register of a cell
 }
 
 func withoutParens(e *expr) *expr {
@@ -24,33 +24,33 @@ func withoutParens(e *expr) *expr {
 func (c *compiler) evalOperand(e *expr) operand {
 	switch inner := withoutParens(e); {
 	case inner.kind == exprConstant:
-		return operand{rk: c.constant(inner.value)}
+		return operand{registerOrConstant: c.constant(inner.value)}
 	case inner.kind == exprString:
-		return operand{rk: c.stringConstant(inner.text)}
+		return operand{registerOrConstant: c.stringConstant(inner.text)}
 	case inner.kind == exprLocal && inner.variable.owner == c.node:
 		return operand{int32(inner.variable.register), inner.variable.captured}
 	}
-	return operand{rk: int32(c.pushExpr(e))}
+	return operand{registerOrConstant: int32(c.pushExpr(e))}
 }
 
 // loadOperand returns the RK operand for o. If o is in a cell, it first emits
 // code that loads the value into a new register.
 func (c *compiler) loadOperand(o operand, line int) int32 {
 	if !o.inCell {
-		return o.rk
+		return o.registerOrConstant
 	}
 	r := c.reserveRegisters(1, line)
-	c.emit(opGetCell, r, o.rk, 0, line)
+	c.emit(opGetCell, r, o.registerOrConstant, 0, line)
 	return int32(r)
 }
 
 // toRegister returns a register that holds the value of o.
 func (c *compiler) toRegister(o operand, line int) int {
-	if o.rk >= 0 {
+	if o.registerOrConstant >= 0 {
 		return int(c.loadOperand(o, line))
 	}
 	r := c.reserveRegisters(1, line)
-	c.emit(opMove, r, o.rk, 0, line)
+	c.emit(opMove, r, o.registerOrConstant, 0, line)
 	return r
 }
 
@@ -71,7 +71,7 @@ func (c *compiler) pushExpr(e *expr) int {
 // pushAll evaluates a list of expressions into consecutive registers. It
 // returns the number of values, or allResults if the last expression has a
 // variable number of values.
-func (c *compiler) pushAll(list []*expr) int32 {
+func (c *compiler) pushAllExprs(list []*expr) int32 {
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
 			c.evalMultiValue(e, allResults)
@@ -84,7 +84,7 @@ func (c *compiler) pushAll(list []*expr) int32 {
 
 // pushList evaluates a list of expressions into exactly n registers. It drops
 // extra values and pads with nil.
-func (c *compiler) pushList(list []*expr, n, line int) {
+func (c *compiler) pushFixedExprs(list []*expr, n, line int) {
 	end := c.freeRegister + n
 	c.useRegisters(end, line)
 	for i, e := range list {
@@ -122,7 +122,7 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 		c.emit(opMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.text), e.right.line, name)
 		name = "method '" + e.right.text + "'"
 	}
-	args := c.pushAll(e.list)
+	args := c.pushAllExprs(e.list)
 	if args != allResults {
 		args = int32(c.freeRegister - slot - 1)
 	}
@@ -161,7 +161,7 @@ func (c *compiler) evalInto(e *expr, to int) {
 	c.useRegisters(first+1, e.line)
 	switch e = withoutParens(e); e.kind {
 	case exprConstant, exprString:
-		c.emit(opMove, to, c.evalOperand(e).rk, 0, e.line)
+		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
 	case exprLocal:
 		switch v := e.variable; {
 		case v.owner != c.node:
@@ -175,7 +175,7 @@ func (c *compiler) evalInto(e *expr, to int) {
 		c.emit(opGetGlobal, to, c.stringConstant(e.text), 0, e.line)
 	case exprIndex:
 		table, key := c.evalOperands(e)
-		c.emit(opGet, to, table, key, e.line, describeExpr(e.left, c.node))
+		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.node))
 	case exprFunction:
 		c.out.children = append(c.out.children, (&compiler{compileUnit: c.compileUnit, parent: c}).compile(e.function))
 		c.emit(opClosure, to, int32(len(c.out.children)-1), 0, e.line)
@@ -192,7 +192,7 @@ func (c *compiler) evalInto(e *expr, to int) {
 		if i := strings.Index("+-*/%^", string(e.operator)); e.kind == exprBinary && i >= 0 {
 			x, y := c.evalOperands(e)
 			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.node), describeExpr(e.right, c.node))
-		} else if c.evalIntoFree(e); to != first {
+		} else if c.evalIntoFreeRegister(e); to != first {
 			c.emit(opMove, to, int32(first), 0, e.line)
 		}
 	}
@@ -202,7 +202,7 @@ func (c *compiler) evalInto(e *expr, to int) {
 
 // evalIntoFree evaluates e into c.freeRegister. It handles the expressions that
 // write their result in several steps.
-func (c *compiler) evalIntoFree(e *expr) {
+func (c *compiler) evalIntoFreeRegister(e *expr) {
 	to := c.freeRegister
 	switch {
 	case e.isMultiValue():
@@ -235,9 +235,9 @@ func (c *compiler) compileConcat(e *expr) {
 	for _, part := range parts {
 		c.pushExpr(part)
 	}
-	names := int32(len(c.out.names))
+	names := int32(len(c.out.operandNames))
 	for _, part := range parts {
-		c.addName(describeExpr(part, c.node))
+		c.addOperandName(describeExpr(part, c.node))
 	}
 	c.emit(opConcat, first, int32(c.freeRegister-1), names, line)
 }
@@ -250,7 +250,7 @@ func (c *compiler) compileTable(e *expr) {
 		switch key, value := e.list[i], e.list[i+1]; {
 		case key != nil:
 			k, v := c.evalOperands(&expr{left: key, right: value, line: value.line})
-			c.emit(opSet, table, k, v, value.line)
+			c.emit(opSetIndexed, table, k, v, value.line)
 			entries++
 		case i == len(e.list)-2 && value.isMultiValue():
 			c.evalMultiValue(value, allResults)

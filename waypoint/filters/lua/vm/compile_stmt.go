@@ -31,7 +31,7 @@ func (c *compiler) compileStatement(s *stmt) {
 	first := c.freeRegister
 	switch s.kind {
 	case stmtLocal:
-		c.pushList(s.values, len(s.variables), s.line)
+		c.pushFixedExprs(s.values, len(s.variables), s.line)
 		c.bindVariables(s.variables, first, s.line)
 		return
 	case stmtLocalFunction:
@@ -62,7 +62,7 @@ func (c *compiler) compileStatement(s *stmt) {
 			c.failAt(s.line, "no loop to break")
 			return
 		}
-		b.breaks = append(b.breaks, c.emit(opJump, 0, 0, 0, s.line))
+		b.breakJumps = append(b.breakJumps, c.emit(opJump, 0, 0, 0, s.line))
 	case stmtGoto:
 		c.resolveGoto(s.label, pendingGoto{c.emit(opJump, 0, 0, 0, s.line), s.line, c.freeRegister})
 	}
@@ -89,7 +89,7 @@ func (c *compiler) compileLoop(s *stmt) {
 	start, control := c.nextPC(), c.freeRegister
 	switch s.kind {
 	case stmtWhile:
-		c.block.breaks = c.jumpIf(s.values[0], false, nil)
+		c.block.breakJumps = c.jumpIf(s.values[0], false, nil)
 		c.compileScope(s.blocks[0], nil, s.line)
 		c.emit(opJump, 0, 0, int32(start), s.line)
 	case stmtRepeat:
@@ -106,7 +106,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.emit(opForLoop, control, 0, int32(prepare+1), s.line)
 		c.patchJumps(c.nextPC(), prepare)
 	default:
-		c.pushList(s.values, 3, s.line)
+		c.pushFixedExprs(s.values, 3, s.line)
 		c.useRegisters(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
@@ -124,7 +124,7 @@ func (c *compiler) compileReturn(s *stmt) {
 	case len(s.values) == 1 && !s.values[0].isMultiValue():
 		c.emit(opReturn, c.toRegister(c.evalOperand(s.values[0]), s.line), 1, 0, s.line)
 	default:
-		c.emit(opReturn, first, c.pushAll(s.values), 0, s.line)
+		c.emit(opReturn, first, c.pushAllExprs(s.values), 0, s.line)
 	}
 }
 
@@ -140,8 +140,8 @@ func (c *compiler) evalTarget(e *expr) assignTarget {
 		return assignTarget{expr: e}
 	}
 	table := c.evalOperand(e.left)
-	if table.rk < 0 {
-		table = operand{rk: int32(c.toRegister(table, e.line))}
+	if table.registerOrConstant < 0 {
+		table = operand{registerOrConstant: int32(c.toRegister(table, e.line))}
 	}
 	return assignTarget{e, table, c.evalOperand(e.right)}
 }
@@ -150,7 +150,7 @@ func (c *compiler) store(to assignTarget, value int32, line int) {
 	first := c.freeRegister
 	switch v := to.variable; {
 	case to.kind == exprIndex:
-		c.emit(opSet, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
+		c.emit(opSetIndexed, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
 			describeExpr(to.left, c.node))
 	case to.kind == exprGlobal:
 		c.emit(opSetGlobal, 0, c.stringConstant(to.text), value, line)
@@ -184,7 +184,7 @@ func (c *compiler) assign(s *stmt) {
 	preserve := func(e *expr, o operand) operand {
 		v := withoutParens(e).variable
 		if v != nil && slices.ContainsFunc(s.targets, func(t *expr) bool { return t.variable == v }) {
-			return operand{rk: int32(c.pushExpr(&expr{kind: exprLocal, variable: v, line: e.line}))}
+			return operand{registerOrConstant: int32(c.pushExpr(&expr{kind: exprLocal, variable: v, line: e.line}))}
 		}
 		return o
 	}
@@ -195,7 +195,7 @@ func (c *compiler) assign(s *stmt) {
 		}
 	}
 	first := c.freeRegister
-	c.pushList(s.values, len(targets), s.line)
+	c.pushFixedExprs(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
 		c.store(to, int32(first+i), s.line)
 	}

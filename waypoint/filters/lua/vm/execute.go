@@ -26,7 +26,7 @@ func (t *Thread) executeFrame(f *frame) {
 	for {
 		in := &code[f.pc]
 		f.pc++
-		if s.steps--; s.steps < 0 {
+		if s.remainingSteps--; s.remainingSteps < 0 {
 			Abort(ErrStepLimit)
 		}
 		a := int(in.a)
@@ -37,7 +37,7 @@ func (t *Thread) executeFrame(f *frame) {
 			clear(r[a : a+int(in.b)])
 		case opNewCell:
 			s.alloc(cellSize)
-			s.steps -= 4
+			s.remainingSteps -= 4
 			r[a] = (&upvalueCell{v: r[a]}).value()
 		case opGetCell:
 			r[a] = r[in.b].cell().v
@@ -55,7 +55,7 @@ func (t *Thread) executeFrame(f *frame) {
 			if !t.setIndexed(fn.env.Value(), rk(in.b), rk(in.c)) {
 				return
 			}
-		case opGet:
+		case opGetIndexed:
 			object, key := rk(in.b), rk(in.c)
 			if table := object.Table(); table != nil && table.meta == nil {
 				if i, ok := arrayIndex(key, len(table.array)); ok {
@@ -66,7 +66,7 @@ func (t *Thread) executeFrame(f *frame) {
 			if !t.getIndexed(object, key, base+a) {
 				return
 			}
-		case opSet:
+		case opSetIndexed:
 			key, v := rk(in.b), rk(in.c)
 			if table := r[a].Table(); table != nil && table.meta == nil && !v.IsNil() {
 				if i, ok := arrayIndex(key, len(table.array)); ok {
@@ -84,7 +84,7 @@ func (t *Thread) executeFrame(f *frame) {
 				return
 			}
 		case opNewTable:
-			s.steps -= 10
+			s.remainingSteps -= 10
 			r[a] = s.NewTable(int(in.b), int(in.c)).Value()
 		case opSetItem:
 			s.setItem(r[a].Table(), int(in.b), rk(in.c))
@@ -94,7 +94,7 @@ func (t *Thread) executeFrame(f *frame) {
 			x, y := rk(in.b), rk(in.c)
 			switch {
 			case !x.isNumber() || !y.isNumber():
-				t.arithmetic(in.op, x, y, base+a)
+				t.arithmeticSlowPath(in.op, x, y, base+a)
 				return
 			case in.op == opAdd:
 				r[a] = Number(x.float() + y.float())
@@ -109,8 +109,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.concatLast != 0 {
-				last, f.concatLast = int(f.concatLast), 0
+			if f.lastConcatSlot != 0 {
+				last, f.lastConcatSlot = int(f.lastConcatSlot), 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -146,7 +146,7 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.resolveCount(in.b, base+a+1), resultTarget{at: int32(base + a), want: in.c})
+			t.enterCall(base+a, t.resolveCount(in.b, base+a+1), resultTarget{firstSlot: int32(base + a), wantedCount: in.c})
 			return
 		case opTailCall:
 			t.tailCall(f, base+a, t.resolveCount(in.b, base+a+1))
@@ -165,7 +165,7 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opIterate:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enterCall(base+a+3, 2, resultTarget{at: int32(base + a + 3), want: in.b})
+			t.enterCall(base+a+3, 2, resultTarget{firstSlot: int32(base + a + 3), wantedCount: in.b})
 			return
 		case opIterateLoop:
 			if !r[a+3].IsNil() {
@@ -238,21 +238,21 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args, resultTarget{at: int32(slot), want: allResults})
+		t.enterCall(slot, args, resultTarget{firstSlot: int32(slot), wantedCount: allResults})
 		return
 	}
-	copy(t.stack[f.slot:], t.stack[slot:t.top])
+	copy(t.stack[f.functionSlot:], t.stack[slot:t.top])
 	t.frames = t.frames[:len(t.frames)-1]
-	t.enterCall(int(f.slot), args, f.results)
+	t.enterCall(int(f.functionSlot), args, f.results)
 }
 
 // newClosure creates a closure of p inside the function parent, whose registers
 // are r.
 func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
-	s.alloc(functionSize + 8*len(p.captures))
-	s.steps -= 10 + len(p.captures)
-	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.captures))}
-	for i, c := range p.captures {
+	s.alloc(functionSize + 8*len(p.upvalueSources))
+	s.remainingSteps -= 10 + len(p.upvalueSources)
+	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
+	for i, c := range p.upvalueSources {
 		if c.inRegister {
 			fn.upvalues[i] = r[c.index].cell()
 		} else {
@@ -264,11 +264,11 @@ func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
 
 func (t *Thread) copyVarargs(f *frame, to, want int) {
 	if want == allResults {
-		want = int(f.varargs)
+		want = int(f.varargCount)
 		t.ensureStack(to + want)
-		t.steps -= want / 4
+		t.remainingSteps -= want / 4
 	}
-	n := copy(t.stack[to:to+want], t.stack[f.base-f.varargs:f.base])
+	n := copy(t.stack[to:to+want], t.stack[f.base-f.varargCount:f.base])
 	clear(t.stack[to+n : to+want])
 	t.top = to + want
 }

@@ -26,17 +26,17 @@ type lexer struct {
 	pos       int
 	line      int
 
-	token    token
-	start    int     // where the token begins in source
-	text     string  // the value of a name or a string
-	number   float64 // the value of a number
-	lastLine int     // the line of the previous token
+	token             token
+	tokenStart        int     // where the token begins in source
+	text              string  // the value of a name or a string
+	number            float64 // the value of a number
+	previousTokenLine int     // the line of the previous token
 }
 
 // fail raises a syntax error at the current token.
 func (l *lexer) fail(format string, args ...any) {
-	near := l.source[l.start:min(l.pos, l.start+80)]
-	if l.start == len(l.source) {
+	near := l.source[l.tokenStart:min(l.pos, l.tokenStart+80)]
+	if l.tokenStart == len(l.source) {
 		near = string(tokenEOF)
 	}
 	l.failAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
@@ -55,8 +55,10 @@ func (l *lexer) peek(offset int) byte {
 	return 0
 }
 
-func isNewline(c byte) bool  { return c == '\n' || c == '\r' }
-func isNamePart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf }
+func isNewline(c byte) bool { return c == '\n' || c == '\r' }
+func isIdentifierByte(c byte) bool {
+	return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf
+}
 
 // skipNewline skips a line break, which is LF, CR, CRLF or LFCR.
 func (l *lexer) skipNewline() {
@@ -85,7 +87,7 @@ func (l *lexer) skipLine() {
 
 // next advances to the next token.
 func (l *lexer) next() {
-	l.lastLine = l.line
+	l.previousTokenLine = l.line
 	for l.skipSpace(); strings.HasPrefix(l.source[l.pos:], "--"); l.skipSpace() {
 		l.pos += 2
 		if level := l.longBracketLevel(); level >= 0 {
@@ -94,13 +96,13 @@ func (l *lexer) next() {
 			l.skipLine()
 		}
 	}
-	l.start = l.pos
+	l.tokenStart = l.pos
 	switch c := l.peek(0); {
 	case l.pos == len(l.source):
 		l.token = tokenEOF
 	case isDigit(c), c == '.' && isDigit(l.peek(1)):
 		l.readNumber()
-	case isNamePart(c):
+	case isIdentifierByte(c):
 		l.readName()
 	case c == '"', c == '\'':
 		l.token, l.text = tokenString, l.readQuotedString(c)
@@ -115,15 +117,15 @@ func (l *lexer) next() {
 			}
 		}
 		l.pos += size
-		l.token = token(l.source[l.start:l.pos])
+		l.token = token(l.source[l.tokenStart:l.pos])
 	}
 }
 
 func (l *lexer) readName() {
-	for isNamePart(l.peek(0)) {
+	for isIdentifierByte(l.peek(0)) {
 		l.pos++
 	}
-	switch l.text = l.source[l.start:l.pos]; l.text {
+	switch l.text = l.source[l.tokenStart:l.pos]; l.text {
 	case "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
 		"not", "or", "repeat", "return", "then", "true", "until", "while":
 		l.token = token(l.text)
@@ -138,10 +140,10 @@ func (l *lexer) readNumber() {
 		exponent = 'p'
 	}
 	isSign := func(c byte) bool { return (c == '-' || c == '+') && toLowerASCII(l.peek(-1)) == exponent }
-	for c := l.peek(0); isNamePart(c) || c == '.' || isSign(c); c = l.peek(0) {
+	for c := l.peek(0); isIdentifierByte(c) || c == '.' || isSign(c); c = l.peek(0) {
 		l.pos++
 	}
-	text := l.source[l.start:l.pos]
+	text := l.source[l.tokenStart:l.pos]
 	var ok bool
 	if l.number, ok = parseNumber(text); !ok {
 		if strings.HasSuffix(strings.ToUpper(text), "LL") {

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-func (s *State) openBase() {
+func (s *State) openBaseLibrary() {
 	s.register(s.globals, Library{
 		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": selectArgs,
 		"unpack":   unpack,
 		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
 		"load": baseLoad, "loadstring": baseLoad, "getfenv": getEnv, "setfenv": setEnv,
 		"collectgarbage": collectGarbage, "newproxy": newProxy, "print": printValues,
-		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.used >> 10)) },
+		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
 		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckAny(1))) },
 		"rawequal": func(t *Thread) int {
 			t.spendOnCompare(t.Arg(1))
@@ -44,7 +44,7 @@ func (s *State) openBase() {
 	next := s.Function(NextEntry)
 	s.SetField(s.globals, "next", next)
 	s.SetField(s.globals, "pairs", s.iteratorFactory(eventPairs, next, Value{}))
-	s.SetField(s.globals, "ipairs", s.iteratorFactory(eventIpairs, s.Function(nextElement), Int(0)))
+	s.SetField(s.globals, "ipairs", s.iteratorFactory(eventIpairs, s.Function(ipairsNext), Int(0)))
 }
 
 // iteratorFactory returns Lua's pairs or ipairs function, depending on the
@@ -58,9 +58,9 @@ func (s *State) iteratorFactory(e metaEvent, iterator, start Value) Value {
 		// The metamethod takes the place of this call, and returns its results.
 		f, object := *t.frameAt(0), t.Arg(1)
 		t.incDepth()
-		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.slot)
+		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.functionSlot)
 		t.Return(handler, object)
-		t.enterCall(int(f.slot), 1, f.results)
+		t.enterCall(int(f.functionSlot), 1, f.results)
 		t.decDepth()
 		return resultsPending
 	}, iterator)
@@ -75,7 +75,7 @@ func NextEntry(t *Thread) int {
 	return t.Return(key, value)
 }
 
-func nextElement(t *Thread) int {
+func ipairsNext(t *Thread) int {
 	table := t.CheckTable(1)
 	key := Int(t.CheckInt(2) + 1)
 	if v := table.Get(key); !v.IsNil() {
@@ -115,21 +115,21 @@ func (t *Thread) raiseAt(v Value, level int) {
 
 func pcall(t *Thread) int {
 	t.CheckAny(1)
-	return t.protectedCall(byPcall, t.base)
+	return t.protectedCall(protectedByPcall, t.base)
 }
 
 func xpcall(t *Thread) int {
 	t.checkKind(2, KindFunction)
 	t.stack[t.base], t.stack[t.base+1] = t.Arg(2), t.Arg(1)
-	return t.protectedCall(byXpcall, t.base+1)
+	return t.protectedCall(protectedByXpcall, t.base+1)
 }
 
 // protectedCall marks the frame of the running Native as one that catches
 // errors, and starts the call of the function in the given stack slot.
-func (t *Thread) protectedCall(how protection, slot int) int {
+func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incDepth() // pcall(pcall, pcall, ...) recurses in Go.
-	t.frameAt(0).protection = how
-	t.enterCall(slot, t.top-slot-1, resultTarget{at: int32(slot), want: allResults, then: thenSucceed})
+	t.frameAt(0).catchMode = how
+	t.enterCall(slot, t.top-slot-1, resultTarget{firstSlot: int32(slot), wantedCount: allResults, continuation: thenFinishPcall})
 	t.decDepth()
 	return resultsPending
 }
@@ -275,7 +275,7 @@ func baseLoad(t *Thread) int {
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a separate call turns a syntax error into a result.
-	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.depth
+	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.goStackDepth
 	fn, err := t.tryCall(t.Function(func(t *Thread) int {
 		if !isText {
 			source = readSource(t, reader)
@@ -283,10 +283,10 @@ func baseLoad(t *Thread) int {
 		return t.Return(t.Load(chunkName(name), source, nil))
 	}))
 	switch {
-	case err != nil && err.Aborted != nil:
+	case err != nil && err.AbortReason != nil:
 		panic(err)
 	case err != nil:
-		t.frames, t.top, t.nativeCalls, t.depth = t.frames[:frames], top, nested, depth
+		t.frames, t.top, t.nativeCalls, t.goStackDepth = t.frames[:frames], top, nested, depth
 		return t.Return(Value{}, err.value)
 	case env != nil:
 		fn.function().env = env
@@ -327,7 +327,7 @@ func chunkName(name string) string {
 
 // functionArg returns the function that the first argument of getfenv or
 // setfenv refers to. It returns nil for level 0, which means the globals.
-func functionArg(t *Thread) *function {
+func envFunctionArg(t *Thread) *function {
 	if fn := t.Arg(1).function(); fn != nil {
 		return fn
 	}
@@ -344,14 +344,14 @@ func functionArg(t *Thread) *function {
 }
 
 func getEnv(t *Thread) int {
-	if fn := functionArg(t); fn != nil && fn.proto != nil {
+	if fn := envFunctionArg(t); fn != nil && fn.proto != nil {
 		return t.Return(fn.env.Value())
 	}
 	return t.Return(t.globals.Value())
 }
 
 func setEnv(t *Thread) int {
-	env, fn := t.CheckTable(2), functionArg(t)
+	env, fn := t.CheckTable(2), envFunctionArg(t)
 	switch {
 	case fn == nil:
 		t.Unsupported("setfenv(0) is not supported")
@@ -368,7 +368,7 @@ func collectGarbage(t *Thread) int {
 	case "collect":
 		t.remeasureAndReserve(0)
 	case "count":
-		return t.Return(Number(float64(t.used) / 1024))
+		return t.Return(Number(float64(t.usedBytes) / 1024))
 	case "step":
 		t.remeasureAndReserve(0)
 		return t.Return(Bool(true))

@@ -28,7 +28,7 @@ func coroutineLibrary() Library {
 		"yield":       func(t *Thread) int { return t.Yield(t.args) },
 		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nativeCalls == 0)) },
 		"running": func(t *Thread) int {
-			t.exposed = true
+			t.visibleToScript = true
 			return t.Return(t.value(), Bool(false))
 		},
 		"status": func(t *Thread) int {
@@ -64,7 +64,7 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	co.task, t.status = nil, statusRunning
 	t.decDepth()
 	if err != nil {
-		if err.Aborted != nil {
+		if err.AbortReason != nil {
 			if err.position == "" {
 				err.position = co.position()
 			}
@@ -72,7 +72,7 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 		}
 		return 0, err
 	}
-	results := co.stack[co.top-co.yieldCount : co.top]
+	results := co.stack[co.top-co.yieldedValueCount : co.top]
 	t.SpendSteps((len(args) + len(results)) / 4)
 	n := t.Return(results...)
 	co.top -= n

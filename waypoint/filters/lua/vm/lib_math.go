@@ -98,7 +98,7 @@ func minMaxFunc(keep func(best, x float64) bool) Native {
 
 // checkBits returns the low 32 bits of argument i. As in LuaJIT, adding 2^52 +
 // 2^51 rounds the number and moves these bits to the end of the mantissa.
-func checkBits(t *Thread, i int) uint32 {
+func checkUint32Arg(t *Thread, i int) uint32 {
 	return uint32(math.Float64bits(t.CheckNumber(i) + (1<<52 + 1<<51)))
 }
 
@@ -106,17 +106,17 @@ func checkBits(t *Thread, i int) uint32 {
 func bitLibrary() Library {
 	result := func(t *Thread, v uint32) int { return t.Return(Int(int(int32(v)))) }
 	unary := func(f func(uint32) uint32) Native {
-		return func(t *Thread) int { return result(t, f(checkBits(t, 1))) }
+		return func(t *Thread) int { return result(t, f(checkUint32Arg(t, 1))) }
 	}
 	shift := func(f func(x uint32, n int) uint32) Native {
-		return func(t *Thread) int { return result(t, f(checkBits(t, 1), int(checkBits(t, 2)&31))) }
+		return func(t *Thread) int { return result(t, f(checkUint32Arg(t, 1), int(checkUint32Arg(t, 2)&31))) }
 	}
 	fold := func(f func(x, y uint32) uint32) Native {
 		return func(t *Thread) int {
 			t.SpendSteps(t.args / 4)
-			v := checkBits(t, 1)
+			v := checkUint32Arg(t, 1)
 			for i := 2; i <= t.args; i++ {
-				v = f(v, checkBits(t, i))
+				v = f(v, checkUint32Arg(t, i))
 			}
 			return result(t, v)
 		}
@@ -134,7 +134,7 @@ func bitLibrary() Library {
 		"rol":     shift(bits.RotateLeft32),
 		"ror":     shift(func(x uint32, n int) uint32 { return bits.RotateLeft32(x, -n) }),
 		"tohex": func(t *Thread) int {
-			x, format, digits := checkBits(t, 1), "%0*x", t.OptInt(2, 8)
+			x, format, digits := checkUint32Arg(t, 1), "%0*x", t.OptInt(2, 8)
 			if digits < 0 {
 				format, digits = "%0*X", -digits
 			}

@@ -105,12 +105,12 @@ func stringFind(t *Thread, positions bool) int {
 	t.SpendSteps(len(pattern) / 8)
 	switch {
 	case from > len(text):
-	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecials)):
+	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecialChars)):
 		if i := strings.Index(text[from:], pattern); i >= 0 {
-			t.SpendBytes(i)
+			t.SpendStepsForBytes(i)
 			from, end = from+i, from+i+len(pattern)
 		} else {
-			t.SpendBytes(len(text) - from)
+			t.SpendStepsForBytes(len(text) - from)
 		}
 	default:
 		var anchored bool

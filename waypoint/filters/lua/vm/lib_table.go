@@ -51,7 +51,7 @@ func tableNew(t *Thread) int {
 
 func tableClear(t *Thread) int {
 	table := t.CheckTable(1)
-	table.array, table.entries, table.index, table.numericKeys = nil, nil, nil, 0
+	table.array, table.entries, table.index, table.numericKeyCount = nil, nil, nil, 0
 	return 0
 }
 
@@ -69,7 +69,7 @@ func tableInsert(t *Thread) int {
 		t.Append(table, table.array[n-1])
 	}
 	if position >= 1 && position <= n && table.Len() > n {
-		t.SpendBytes((n - position) * valueSize / 4)
+		t.SpendStepsForBytes((n - position) * valueSize / 4)
 		copy(table.array[position:n], table.array[position-1:])
 	} else { // The keys are not all in the array.
 		for i := n; i >= position; i-- {
@@ -89,7 +89,7 @@ func tableRemove(t *Thread) int {
 		return 0
 	}
 	removed := table.array[position-1]
-	t.SpendBytes((n - position) * valueSize / 4)
+	t.SpendStepsForBytes((n - position) * valueSize / 4)
 	copy(table.array[position-1:], table.array[position:])
 	t.Set(table, Int(n), Value{})
 	return t.Return(removed)

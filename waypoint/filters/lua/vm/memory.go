@@ -38,53 +38,53 @@ const (
 // slackBytes is the number of bytes that a state may allocate beyond its
 // reservation. It lets small scripts keep running while large requests have
 // exhausted the budget.
-const slackBytes = 32 << 10
+const unreservedSlackBytes = 32 << 10
 
 // A memoryAccount tracks the memory of a State. All sizes are in bytes.
 type memoryAccount struct {
-	budget   Budget
-	reserved int
-	live     int // reachable at the last measurement
-	retained int // the part of live that does not depend on a task
-	used     int // live plus later allocations
-	total    int // allocated since the state was created
+	budget              Budget
+	reservedBytes       int
+	reachableBytes      int // reachable at the last measurement
+	persistentBytes     int // the part of live that does not depend on a task
+	usedBytes           int // live plus later allocations
+	totalAllocatedBytes int // allocated since the state was created
 	// closedTaskBytes is the memory allocated by the tasks that were closed
 	// since the last measurement.
 	closedTaskBytes int
-	epoch           uint32
+	markEpoch       uint32
 }
 
 // alloc counts n bytes that are about to be allocated. It aborts the running
 // task if the budget cannot cover them.
 func (s *State) alloc(n int) {
-	s.total += n
-	if s.used += n; s.used > s.reserved+slackBytes && s.current != nil {
+	s.totalAllocatedBytes += n
+	if s.usedBytes += n; s.usedBytes > s.reservedBytes+unreservedSlackBytes && s.runningThread != nil {
 		s.remeasureAndReserve(n)
 	}
 }
 
 func (s *State) remeasureAndReserve(n int) {
 	s.measure()
-	if !s.reserveFor(s.live + n) {
+	if !s.reserveFor(s.reachableBytes + n) {
 		Abort(ErrMemoryLimit)
 	}
-	s.used += n
+	s.usedBytes += n
 }
 
 // reserveFor adjusts the reservation so that it covers need bytes, with
 // headroom. It returns false if the memory is not available.
 func (s *State) reserveFor(need int) bool {
-	small := need < 4*slackBytes && need < s.reserved+slackBytes/2
+	small := need < 4*unreservedSlackBytes && need < s.reservedBytes+unreservedSlackBytes/2
 	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
 }
 
 func (s *State) setReservation(total int) bool {
-	if total <= s.reserved {
-		s.budget.Release(s.reserved - total)
-	} else if !s.budget.Reserve(total - s.reserved) {
+	if total <= s.reservedBytes {
+		s.budget.Release(s.reservedBytes - total)
+	} else if !s.budget.Reserve(total - s.reservedBytes) {
 		return false
 	}
-	s.reserved = total
+	s.reservedBytes = total
 	return true
 }
 
@@ -92,81 +92,81 @@ func (s *State) setReservation(total int) bool {
 // globals, and therefore outlive all tasks. It notices growth only after the
 // state has measured its memory.
 func (s *State) RetainsMoreThan(limit int) bool {
-	if s.retained > limit {
+	if s.persistentBytes > limit {
 		// The script may have dropped the data since.
 		s.measure()
 	}
-	return s.retained > limit
+	return s.persistentBytes > limit
 }
 
 // measure finds the reachable memory and clears the entries of weak tables that
 // refer to unreachable objects.
 func (s *State) measure() {
-	s.epoch++
-	w := heapWalker{epoch: s.epoch, size: int(unsafe.Sizeof(*s)), mode: s.eventNames[eventMode], gray: s.gray}
+	s.markEpoch++
+	w := heapWalker{markEpoch: s.markEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeKey: s.eventNames[eventMode], grayObjects: s.spareGrayList}
 	w.add(s.globals.Value())
 	w.add(s.Registry.Value())
-	for _, meta := range s.typeMeta {
+	for _, meta := range s.typeMetatables {
 		w.addTable(meta)
 	}
-	w.drain()
-	s.retained = w.size
+	w.visitGrayObjects()
+	s.persistentBytes = w.reachableBytes
 	for t := s.tasks; t != nil; t = t.nextTask {
 		w.add(t.value())
 	}
-	w.drain()
-	w.clearWeak()
-	if s.lastConcat != nil && s.lastConcat.mark != s.epoch {
+	w.visitGrayObjects()
+	w.clearWeakEntries()
+	if s.lastConcat != nil && s.lastConcat.gcMark != s.markEpoch {
 		s.lastConcat, s.lastConcatBuf = nil, nil
 	}
-	if cap(w.gray) <= 256 {
-		clear(w.gray[:cap(w.gray)])
-		s.gray = w.gray
+	if cap(w.grayObjects) <= 256 {
+		clear(w.grayObjects[:cap(w.grayObjects)])
+		s.spareGrayList = w.grayObjects
 	} else {
-		s.gray = nil
+		s.spareGrayList = nil
 	}
-	s.live, s.used, s.closedTaskBytes = w.size, w.size, 0
-	s.steps -= w.visited / 4
+	s.reachableBytes, s.usedBytes, s.closedTaskBytes = w.reachableBytes, w.reachableBytes, 0
+	s.remainingSteps -= w.visitedCount / 4
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
-	epoch   uint32
-	mode    Value   // the string "__mode"
-	gray    []Value // marked objects whose references have not been followed
-	weak    []*Table
-	size    int
-	visited int
+	markEpoch      uint32
+	modeKey        Value   // the string "__mode"
+	grayObjects    []Value // marked objects whose references have not been followed
+	weakTables     []*Table
+	reachableBytes int
+	visitedCount   int
 }
 
 // markOf returns a pointer to the mark of v, or nil if v is not an object that
 // can refer to other objects.
-func markOf(v Value) *uint32 {
+func gcMarkOf(v Value) *uint32 {
 	switch v.Kind() {
 	case KindTable:
-		return &v.Table().mark
+		return &v.Table().gcMark
 	case KindFunction:
-		return &v.function().mark
+		return &v.function().gcMark
 	case KindUserdata:
-		return &v.Userdata().mark
+		return &v.Userdata().gcMark
 	case KindThread:
-		return &v.thread().mark
+		return &v.thread().gcMark
 	case kindCell:
-		return &v.cell().mark
+		return &v.cell().gcMark
 	}
 	return nil
 }
 
 func (w *heapWalker) add(v Value) {
-	w.visited++
+	w.visitedCount++
 	if s := v.str(); s != nil {
-		if s.mark != w.epoch {
-			s.mark = w.epoch
-			w.size += stringSize + s.size
+		if s.gcMark != w.markEpoch {
+			s.gcMark = w.markEpoch
+			w.reachableBytes += stringSize + s.size
 		}
-	} else if mark := markOf(v); mark != nil && *mark != w.epoch {
-		*mark = w.epoch
-		w.gray = append(w.gray, v)
+	} else if mark := gcMarkOf(v); mark != nil && *mark != w.markEpoch {
+		*mark = w.markEpoch
+		w.grayObjects = append(w.grayObjects, v)
 	}
 }
 
@@ -176,39 +176,39 @@ func (w *heapWalker) addTable(t *Table) {
 	}
 }
 
-func (w *heapWalker) drain() {
-	for len(w.gray) > 0 {
-		v := w.gray[len(w.gray)-1]
-		w.gray = w.gray[:len(w.gray)-1]
+func (w *heapWalker) visitGrayObjects() {
+	for len(w.grayObjects) > 0 {
+		v := w.grayObjects[len(w.grayObjects)-1]
+		w.grayObjects = w.grayObjects[:len(w.grayObjects)-1]
 		switch v.Kind() {
 		case KindTable:
 			w.visitTable(v.Table())
 		case KindFunction:
 			w.visitFunction(v.function())
 		case KindUserdata:
-			w.size += userdataSize + v.Userdata().Size
+			w.reachableBytes += userdataSize + v.Userdata().Size
 			w.addTable(v.Userdata().Meta)
 		case KindThread:
 			w.visitThread(v.thread())
 		case kindCell:
-			w.size += cellSize
+			w.reachableBytes += cellSize
 			w.add(v.cell().v)
 		}
 	}
 }
 
 func (w *heapWalker) visitTable(t *Table) {
-	w.size += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
+	w.reachableBytes += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
 	var weakKeys, weakValues bool
 	if t.meta != nil {
 		w.addTable(t.meta)
-		if mode := t.meta.Get(w.mode).str(); mode != nil && len(mode.text) < 16 {
+		if mode := t.meta.Get(w.modeKey).str(); mode != nil && len(mode.text) < 16 {
 			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
-			w.weak = append(w.weak, t)
+			w.weakTables = append(w.weakTables, t)
 		}
 	}
 	follow := func(v Value, weak bool) {
-		if !weak || markOf(v) == nil {
+		if !weak || gcMarkOf(v) == nil {
 			w.add(v)
 		}
 	}
@@ -222,13 +222,13 @@ func (w *heapWalker) visitTable(t *Table) {
 }
 
 func (w *heapWalker) visitFunction(f *function) {
-	w.size += functionSize + 8*len(f.upvalues)
+	w.reachableBytes += functionSize + 8*len(f.upvalues)
 	w.addTable(f.env)
 	for _, c := range f.upvalues {
 		w.add(c.value())
 	}
 	if f.proto == nil {
-		w.size += nativeSize
+		w.reachableBytes += nativeSize
 		return
 	}
 	w.visitProto(f.proto)
@@ -237,11 +237,11 @@ func (w *heapWalker) visitFunction(f *function) {
 // visitProto counts p and its nested functions. The parser's limit on nesting
 // bounds the recursion.
 func (w *heapWalker) visitProto(p *funcProto) {
-	if p.mark == w.epoch {
+	if p.gcMark == w.markEpoch {
 		return
 	}
-	p.mark = w.epoch
-	w.size += p.size
+	p.gcMark = w.markEpoch
+	w.reachableBytes += p.size
 	for _, v := range p.constants {
 		w.add(v)
 	}
@@ -251,7 +251,7 @@ func (w *heapWalker) visitProto(p *funcProto) {
 }
 
 func (w *heapWalker) visitThread(t *Thread) {
-	w.size += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize + t.scratchBytes + t.keptBytes
+	w.reachableBytes += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize + t.scratchBytes + t.retainedBytes
 	end := min(t.stackExtent(), len(t.stack))
 	for _, v := range t.stack[:end] {
 		w.add(v)
@@ -264,12 +264,12 @@ func (w *heapWalker) visitThread(t *Thread) {
 	clear(t.frames[len(t.frames):cap(t.frames)])
 }
 
-func (w *heapWalker) clearWeak() {
+func (w *heapWalker) clearWeakEntries() {
 	unreachable := func(v Value) bool {
-		mark := markOf(v)
-		return mark != nil && *mark != w.epoch
+		mark := gcMarkOf(v)
+		return mark != nil && *mark != w.markEpoch
 	}
-	for _, t := range w.weak {
+	for _, t := range w.weakTables {
 		for i, v := range t.array {
 			if unreachable(v) {
 				t.array[i] = Value{}
@@ -297,7 +297,7 @@ func (t *Thread) ChargeScratch(n int) {
 // negative n undoes an earlier call.
 func (t *Thread) ChargeRetained(n int) {
 	t.alloc(max(n, 0))
-	t.task.keptBytes += n
+	t.task.retainedBytes += n
 }
 
 // A stringBuilder builds a string inside a Native, and counts its memory.

@@ -180,7 +180,7 @@ func (f *frame) currentPos() *sourcePos {
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {
-		return f.fn.proto.names[o.names[operand]]
+		return f.fn.proto.operandNames[o.operandNameIndexes[operand]]
 	}
 	return ""
 }

@@ -48,7 +48,7 @@ func (s *State) metatable(v Value) *Table {
 	case KindUserdata:
 		return v.Userdata().Meta
 	}
-	return s.typeMeta[v.Kind()]
+	return s.typeMetatables[v.Kind()]
 }
 
 func (s *State) metamethod(v Value, e metaEvent) Value {
@@ -70,12 +70,12 @@ func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
 // registers of the running function.
 func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
-	slot := int(f.base) + f.fn.proto.registers
+	slot := int(f.base) + f.fn.proto.registerCount
 	t.top = slot
 	t.Push(handler)
 	t.Return(args...)
-	if results.then == thenSkipIfTrue || results.then == thenSkipIfFalse || results.want == 0 {
-		results.at = int32(slot)
+	if results.continuation == thenSkipIfTrue || results.continuation == thenSkipIfFalse || results.wantedCount == 0 {
+		results.firstSlot = int32(slot)
 	}
 	if handler.function() == nil && t.metamethod(handler, eventCall).function() == nil {
 		t.typeError(handler, "call", noOperand)
@@ -96,7 +96,7 @@ func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 				return v, Value{}
 			}
 		}
-		t.steps -= 2
+		t.remainingSteps -= 2
 		switch handler = t.metamethod(object, eventIndex); {
 		case handler.function() != nil:
 			return object, handler
@@ -114,13 +114,13 @@ func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 
 // getIndexed stores object[key] in the stack slot to. It returns false if it
 // started a metamethod call instead.
-func (t *Thread) getIndexed(object, key Value, to int) (done bool) {
+func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
 	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
-		t.stack[to] = v
+		t.stack[dst] = v
 		return true
 	}
-	t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, v, key)
+	t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, v, key)
 	return false
 }
 
@@ -139,7 +139,7 @@ func (t *Thread) index(object, key Value) Value {
 func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexChain {
-		t.steps -= 2
+		t.remainingSteps -= 2
 		table, handler := object.Table(), t.metamethod(object, eventNewIndex)
 		switch {
 		case table != nil && (handler.IsNil() || !table.Get(key).IsNil()):
@@ -173,17 +173,17 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 // arithmetic applies op to operands that are not both numbers, and stores the
 // result in the stack slot to. It converts numeric strings or starts a
 // metamethod call.
-func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
+func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 	a, xOK := t.toNumber(x)
 	b, yOK := t.toNumber(y)
 	if xOK && yOK {
-		t.stack[to] = Number(applyArithmetic(op, a, b))
+		t.stack[dst] = Number(applyArithmetic(op, a, b))
 		return
 	}
 	handler := t.eitherMetamethod(x, y, eventAdd+metaEvent(op-opAdd))
 	switch {
 	case !handler.IsNil():
-		t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, x, y)
+		t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, x, y)
 	case xOK:
 		t.typeError(y, "perform arithmetic on", 1)
 	default:
@@ -193,19 +193,19 @@ func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
 
 // length stores #v in the stack slot to. It returns false if it started a
 // metamethod call instead.
-func (t *Thread) length(v Value, to int) (done bool) {
+func (t *Thread) length(v Value, dst int) (done bool) {
 	if s := v.str(); s != nil {
-		t.stack[to] = Int(len(s.text))
+		t.stack[dst] = Int(len(s.text))
 		return true
 	}
 	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
-		t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, v, v)
+		t.startMetamethod(resultTarget{firstSlot: int32(dst), wantedCount: 1}, handler, v, v)
 		return false
 	}
 	if v.Table() == nil {
 		t.typeError(v, "get length of", 0)
 	}
-	t.stack[to] = Int(v.Table().Len())
+	t.stack[dst] = Int(v.Table().Len())
 	return true
 }
 
@@ -215,7 +215,7 @@ func (t *Thread) length(v Value, to int) (done bool) {
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.str(), y.str(); a != nil && b != nil {
-		t.SpendBytes(min(len(a.text), len(b.text)))
+		t.SpendStepsForBytes(min(len(a.text), len(b.text)))
 		switch op {
 		case opEqual:
 			return a.text == b.text, true
@@ -249,7 +249,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if jumpIf {
 		then = thenSkipIfFalse
 	}
-	t.startMetamethod(resultTarget{want: 1, then: then}, handler, x, y)
+	t.startMetamethod(resultTarget{wantedCount: 1, continuation: then}, handler, x, y)
 	return false, false
 }
 
@@ -291,7 +291,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 			for from > first && isStringOrNumber(t.stack[from-1]) {
 				from--
 			}
-			t.stack[from] = t.join(t.stack[from : last+1])
+			t.stack[from] = t.joinStrings(t.stack[from : last+1])
 			last = from
 			continue
 		}
@@ -302,7 +302,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 			}
 			t.concatError(y, last-first)
 		}
-		t.startMetamethod(resultTarget{at: int32(last - 1), want: 1, then: thenConcat}, handler, x, y)
+		t.startMetamethod(resultTarget{firstSlot: int32(last - 1), wantedCount: 1, continuation: thenConcat}, handler, x, y)
 		return false
 	}
 	return true
@@ -312,7 +312,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 // compiler stores the names of all its operands consecutively.
 func (t *Thread) concatError(v Value, i int) {
 	f := t.frameAt(0)
-	if name := f.fn.proto.names[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
+	if name := f.fn.proto.operandNames[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
 		t.runtimeError("attempt to concatenate %s (a %s value)", name, v.Kind())
 	}
 	t.typeError(v, "concatenate", noOperand)
@@ -327,7 +327,7 @@ const longStringLen = 256
 // Scripts often build a string with s = s .. x, which would take quadratic
 // time. A long result therefore gets spare capacity, and the next concatenation
 // that starts with that result appends in place.
-func (s *State) join(parts []Value) Value {
+func (s *State) joinStrings(parts []Value) Value {
 	size := 0
 	for i, v := range parts {
 		if v.isNumber() {
@@ -348,7 +348,7 @@ func (s *State) join(parts []Value) Value {
 	b := s.lastConcatBuf
 	if first := parts[0].str(); first == s.lastConcat && size <= cap(b) {
 		s.alloc(stringSize + size - len(b))
-		s.SpendBytes(size - len(b))
+		s.SpendStepsForBytes(size - len(b))
 		parts = parts[1:]
 	} else if len(first.text) > size/2 {
 		b = s.allocBytes(size + size/4)[:0]

@@ -9,7 +9,7 @@ const (
 )
 
 // A Reference is a use of a name that the script does not declare.
-type Reference struct {
+type UndeclaredReference struct {
 	Line int
 	// Name is a global ("jit"), a field of a global ("io.open"), a method
 	// (":headers"), or a module that is loaded by name ("require ffi").
@@ -23,26 +23,26 @@ type parser struct {
 	scope    []*variable // the visible variables, innermost last
 	// firstLocal is the index in scope of the current function's first
 	// variable.
-	firstLocal int
-	depth      int
-	observe    func(Reference) // may be nil
+	firstLocal  int
+	depth       int
+	onReference func(UndeclaredReference) // may be nil
 }
 
 func (p *parser) reportReference(name string) {
-	if p.observe != nil {
-		p.observe(Reference{p.lastLine, name})
+	if p.onReference != nil {
+		p.onReference(UndeclaredReference{p.previousTokenLine, name})
 	}
 }
 
-func (p *parser) chargeNode() {
+func (p *parser) chargeNodeCost() {
 	p.t.ChargeScratch(nodeSize)
 	p.t.SpendSteps(50)
 }
 
 func (p *parser) newExpr(e expr) *expr {
-	p.chargeNode()
+	p.chargeNodeCost()
 	if e.line == 0 {
-		e.line = p.lastLine
+		e.line = p.previousTokenLine
 	}
 	return &e
 }
@@ -91,7 +91,7 @@ func (p *parser) incDepth() {
 }
 
 func (p *parser) newVariable(name string) *variable {
-	p.chargeNode()
+	p.chargeNodeCost()
 	return &variable{name: name, owner: p.function}
 }
 
@@ -111,7 +111,7 @@ func (p *parser) declare(list ...*variable) {
 	}
 }
 
-func (p *parser) resolve(name string) *expr {
+func (p *parser) resolveName(name string) *expr {
 	p.t.SpendSteps(len(p.scope) / 4)
 	for _, v := range slices.Backward(p.scope) {
 		if v.name == name {
@@ -128,7 +128,7 @@ func (p *parser) parseChunk() *functionNode {
 	p.function = &functionNode{variadic: true}
 	p.next()
 	p.function.body = p.parseStatements()
-	p.function.endLine = p.lastLine
+	p.function.endLine = p.previousTokenLine
 	p.expect(tokenEOF)
 	return p.function
 }
@@ -146,7 +146,7 @@ func (p *parser) parseStatements() []*stmt {
 		if p.accept(";") {
 			continue
 		}
-		p.chargeNode()
+		p.chargeNodeCost()
 		s := &stmt{line: p.line}
 		p.parseStatement(s)
 		if list = append(list, s); s.kind == stmtReturn {
@@ -241,7 +241,7 @@ func (p *parser) parseForHeader(s *stmt) {
 }
 
 func (p *parser) parseFunctionStatement(s *stmt) {
-	target := p.resolve(p.parseName())
+	target := p.resolveName(p.parseName())
 	for p.accept(".") {
 		target = p.parseField(target)
 	}
@@ -284,11 +284,11 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 	}
 	p.expect("=")
 	s.values = p.parseExprList()
-	s.line = p.lastLine
+	s.line = p.previousTokenLine
 }
 
 func (p *parser) parseFunctionBody(line int, method bool) *expr {
-	p.chargeNode()
+	p.chargeNodeCost()
 	f, outer, first := &functionNode{line: line}, p.function, p.firstLocal
 	p.function, p.firstLocal = f, len(p.scope)
 	if method {
@@ -400,7 +400,7 @@ func (p *parser) parseKey() *expr { return p.newExpr(expr{kind: exprString, text
 
 func (p *parser) parseField(object *expr) *expr {
 	key := p.parseKey()
-	if object.kind == exprGlobal && p.observe != nil {
+	if object.kind == exprGlobal && p.onReference != nil {
 		p.reportReference(object.text + "." + key.text)
 	}
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
@@ -412,7 +412,7 @@ func (p *parser) parseSuffixedExpr() *expr {
 	var e *expr
 	switch line := p.line; {
 	case p.token == tokenName:
-		e = p.resolve(p.parseName())
+		e = p.resolveName(p.parseName())
 	case p.accept("("):
 		e = p.newExpr(expr{kind: exprParen, left: p.parseExpr()})
 		p.expectClosing(")", "(", line)
@@ -442,7 +442,7 @@ func (p *parser) parseCall(callee, method *expr) *expr {
 	e := p.newExpr(expr{kind: exprCall, line: p.line, left: callee, right: method})
 	switch p.token {
 	case "(":
-		if p.line != p.lastLine {
+		if p.line != p.previousTokenLine {
 			p.fail("ambiguous syntax (function call x new statement)")
 		}
 		if p.next(); p.token != ")" {

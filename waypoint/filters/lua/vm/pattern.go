@@ -6,12 +6,12 @@ import "strings"
 // section 5.4.1, plus %f and %g). Backtracking is charged as steps, so a
 // pattern that takes exponential time aborts the task.
 type patternMatcher struct {
-	t             *Thread
-	text, pattern string
-	depth         int
-	captureCount  int // how many captures have been opened
-	unchargedWork int // comparisons that have not been charged yet
-	captures      [maxCaptures]captureSpan
+	t                    *Thread
+	text, pattern        string
+	depth                int
+	captureCount         int // how many captures have been opened
+	unchargedComparisons int // comparisons that have not been charged yet
+	captures             [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -54,7 +54,7 @@ func (p *patternMatcher) match(s, i int) int {
 
 func (p *patternMatcher) matchItems(s, i int) int {
 	for s != noMatch && i < len(p.pattern) {
-		p.spend(2)
+		p.chargeComparisons(2)
 		switch rest := p.pattern[i:]; {
 		case strings.HasPrefix(rest, "()"):
 			return p.openCapture(s, i+2, capturePosition)
@@ -68,16 +68,16 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			}
 			return s
 		case len(rest) > 1 && rest[0] == '%' && (rest[1] == 'b' || rest[1] == 'f' || isDigit(rest[1])):
-			s, i = p.matchSpecial(s, i)
+			s, i = p.matchSpecialEscape(s, i)
 			continue
 		}
 		next := p.classEnd(i)
-		p.spend((next - i) / 4)
+		p.chargeComparisons((next - i) / 4)
 		class, repeat := p.pattern[i:next], byte(0)
 		if next < len(p.pattern) {
 			repeat = p.pattern[next]
 		}
-		switch matches := p.matches(s, class); {
+		switch matches := p.matchesClassAt(s, class); {
 		case repeat == '*', repeat == '+' && matches:
 			return p.matchGreedy(s, class, next+1, repeat == '+')
 		case repeat == '-':
@@ -102,8 +102,8 @@ func (p *patternMatcher) matchItems(s, i int) int {
 // followed by p.pattern[i:].
 func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool) int {
 	end := s
-	for p.matches(end, class) {
-		p.spend(1 + len(class)/4)
+	for p.matchesClassAt(end, class) {
+		p.chargeComparisons(1 + len(class)/4)
 		end++
 	}
 	if atLeastOne {
@@ -121,8 +121,8 @@ func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool
 // followed by p.pattern[i:].
 func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
-		p.spend(1 + len(class)/4)
-		if all := p.match(s, i); all != noMatch || !p.matches(s, class) {
+		p.chargeComparisons(1 + len(class)/4)
+		if all := p.match(s, i); all != noMatch || !p.matchesClassAt(s, class) {
 			return all
 		}
 	}
@@ -158,7 +158,7 @@ func (p *patternMatcher) closeCapture(s, i int) int {
 
 // matchSpecial matches the %b, %f or back reference at position i of the
 // pattern. It returns the next positions in the subject and in the pattern.
-func (p *patternMatcher) matchSpecial(s, i int) (end, next int) {
+func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
 	case 'b':
 		if len(rest) < 2 {
@@ -180,7 +180,7 @@ func (p *patternMatcher) matchSpecial(s, i int) (end, next int) {
 		p.t.Errorf("invalid capture index")
 	}
 	again := p.text[p.captures[k].from:p.captures[k].to]
-	p.spend(len(again) / 16)
+	p.chargeComparisons(len(again) / 16)
 	if !strings.HasPrefix(p.text[s:], again) {
 		return noMatch, i + 2
 	}
@@ -201,7 +201,7 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 		return noMatch
 	}
 	for depth, end := 1, s+1; end < len(p.text); end++ {
-		p.spend(1)
+		p.chargeComparisons(1)
 		switch p.text[end] {
 		case closes:
 			if depth--; depth == 0 {
@@ -241,7 +241,7 @@ func (p *patternMatcher) classEnd(i int) int {
 
 // matches reports whether the character at position s of the subject belongs to
 // class.
-func (p *patternMatcher) matches(s int, class string) bool {
+func (p *patternMatcher) matchesClassAt(s int, class string) bool {
 	if s >= len(p.text) {
 		return false
 	}
@@ -335,10 +335,10 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 }
 
 // spend charges n comparisons, two of which cost one step.
-func (p *patternMatcher) spend(n int) {
-	p.unchargedWork += n
-	p.t.SpendSteps(p.unchargedWork / 2)
-	p.unchargedWork %= 2
+func (p *patternMatcher) chargeComparisons(n int) {
+	p.unchargedComparisons += n
+	p.t.SpendSteps(p.unchargedComparisons / 2)
+	p.unchargedComparisons %= 2
 }
 
 // search finds the first match at or after position s, or only at s if anchored
@@ -349,10 +349,10 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 		if literal >= 0 && !anchored {
 			skip := strings.IndexByte(p.text[s:], byte(literal))
 			if skip < 0 {
-				p.t.SpendBytes(len(p.text) - s)
+				p.t.SpendStepsForBytes(len(p.text) - s)
 				break
 			}
-			p.t.SpendBytes(skip)
+			p.t.SpendStepsForBytes(skip)
 			s += skip
 		}
 		if end = p.matchAt(s); end != noMatch || anchored {
@@ -364,11 +364,11 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 
 // firstLiteral returns the byte that every match starts with, or -1.
 func (p *patternMatcher) firstLiteral() int {
-	if p.pattern == "" || strings.IndexByte(patternSpecials+")", p.pattern[0]) >= 0 ||
+	if p.pattern == "" || strings.IndexByte(patternSpecialChars+")", p.pattern[0]) >= 0 ||
 		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {
 		return -1
 	}
 	return int(p.pattern[0])
 }
 
-const patternSpecials = "^$*+?.([%-"
+const patternSpecialChars = "^$*+?.([%-"

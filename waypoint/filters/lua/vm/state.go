@@ -20,7 +20,7 @@ var (
 type Error struct {
 	// Aborted is the argument of Abort, or nil for an error that scripts can
 	// catch.
-	Aborted error
+	AbortReason error
 	// Unsupported is true if the script used a feature of LuaJIT that this
 	// interpreter does not provide.
 	Unsupported bool
@@ -31,8 +31,8 @@ type Error struct {
 
 // Error returns the message. It is safe to call without the state's lock.
 func (e *Error) Error() string {
-	if e.Aborted != nil {
-		return e.position + e.Aborted.Error()
+	if e.AbortReason != nil {
+		return e.position + e.AbortReason.Error()
 	}
 	if text, ok := e.value.AsString(); ok {
 		return text
@@ -41,10 +41,10 @@ func (e *Error) Error() string {
 }
 
 // Unwrap returns e.Aborted.
-func (e *Error) Unwrap() error { return e.Aborted }
+func (e *Error) Unwrap() error { return e.AbortReason }
 
 // Abort ends the running task with an error that scripts cannot catch.
-func Abort(reason error) { panic(&Error{Aborted: reason}) }
+func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 
 // A State is a set of Lua globals together with the tasks that run on them.
 //
@@ -60,20 +60,20 @@ type State struct {
 	// Print receives the output of print and io.write. It may be nil.
 	Print func(t *Thread, text string)
 
-	globals    *Table
-	typeMeta   [kindCell]*Table  // the metatables that all values of a type share
-	eventNames [eventCount]Value // the names of metamethods
-	chars      [256]*luaString   // strings of one byte
-	random     *rand.PCG
+	globals        *Table
+	typeMetatables [kindCell]*Table  // the metatables that all values of a type share
+	eventNames     [eventCount]Value // the names of metamethods
+	oneByteStrings [256]*luaString   // strings of one byte
+	random         *rand.PCG
 
 	// These fields belong to the task that is running.
-	current *Thread // nil if no task is running
-	steps   int     // steps that the task has left
-	depth   int     // how many interpreter loops are on the Go stack
+	runningThread  *Thread // nil if no task is running
+	remainingSteps int     // steps that the task has left
+	goStackDepth   int     // how many interpreter loops are on the Go stack
 
-	tasks     *Thread // the list of open tasks
-	spareTask *Thread // a closed task, for reuse
-	gray      []Value // for reuse by measure
+	tasks         *Thread // the list of open tasks
+	spareTask     *Thread // a closed task, for reuse
+	spareGrayList []Value // for reuse by measure
 
 	// lastConcat is the result of the last long concatenation, and
 	// lastConcatBuf is its backing memory. See [State.join].
@@ -106,23 +106,23 @@ const bytesPerStep = 32
 // SpendSteps charges n steps to the running task, and aborts the task if it has
 // no steps left.
 func (s *State) SpendSteps(n int) {
-	if s.steps -= n; s.steps < 0 && s.current != nil {
+	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
 		Abort(ErrStepLimit)
 	}
 }
 
 // SpendBytes charges the steps for copying or comparing n bytes.
-func (s *State) SpendBytes(n int) { s.SpendSteps(n / bytesPerStep) }
+func (s *State) SpendStepsForBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
 // spendOnCompare charges the steps for comparing v with another value.
 func (s *State) spendOnCompare(v Value) {
 	if o := v.str(); o != nil {
-		s.SpendBytes(len(o.text))
+		s.SpendStepsForBytes(len(o.text))
 	}
 }
 
 // GrantSteps lets the running task spend n more steps.
-func (s *State) GrantSteps(n int) { s.steps += n }
+func (s *State) GrantSteps(n int) { s.remainingSteps += n }
 
 // NewTask returns a thread on which the host can run a function. host is
 // available to natives through [Thread.Host]. The caller must close the task.
@@ -152,12 +152,12 @@ func (t *Thread) IsTask() bool { return t.task == t }
 // reports whether the task has yielded. A non-nil error is always an [*Error].
 func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
-	s.steps, s.depth = steps, 0
-	t.allocated -= s.total
+	s.remainingSteps, s.goStackDepth = steps, 0
+	t.allocatedBytes -= s.totalAllocatedBytes
 	err := t.resume(func() { push(t) })
-	t.allocated += s.total
+	t.allocatedBytes += s.totalAllocatedBytes
 	if err != nil {
-		if err.Aborted != nil && err.position == "" {
+		if err.AbortReason != nil && err.position == "" {
 			err.position = t.position()
 		}
 		return false, err
@@ -169,14 +169,14 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 // not use the state or its values.
 func (t *Thread) Wait(f func()) {
 	s := t.State
-	steps, depth := s.steps, s.depth
-	t.task.allocated += s.total
-	s.current = nil
+	steps, depth := s.remainingSteps, s.goStackDepth
+	t.task.allocatedBytes += s.totalAllocatedBytes
+	s.runningThread = nil
 	s.Unlock()
 	defer func() {
 		s.Lock()
-		s.current, s.steps, s.depth = t, steps, depth
-		t.task.allocated -= s.total
+		s.runningThread, s.remainingSteps, s.goStackDepth = t, steps, depth
+		t.task.allocatedBytes -= s.totalAllocatedBytes
 	}()
 	f()
 }
@@ -191,17 +191,17 @@ func (s *State) CloseTask(t *Thread) {
 	} else {
 		s.tasks = t.nextTask
 	}
-	s.closedTaskBytes += t.allocated
-	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.exposed
+	s.closedTaskBytes += t.allocatedBytes
+	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.visibleToScript
 	*t = Thread{State: s, task: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
 		clear(stack)
 		clear(frames)
 		t.stack, t.frames, s.spareTask = stack, frames[:0], t
 	}
-	if s.closedTaskBytes > max(s.live/4, slackBytes) || s.reserved == 0 {
+	if s.closedTaskBytes > max(s.reachableBytes/4, unreservedSlackBytes) || s.reservedBytes == 0 {
 		s.measure()
 		// If this fails, so does the next task that allocates.
-		s.reserveFor(s.live)
+		s.reserveFor(s.reachableBytes)
 	}
 }

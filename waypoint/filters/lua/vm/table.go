@@ -18,10 +18,10 @@ type Table struct {
 	// index is an open-addressing hash table whose elements are positions in
 	// entries, plus one. It is nil if entries is short enough for a linear
 	// search.
-	index       []int32
-	meta        *Table
-	numericKeys int32 // how many keys in entries are numbers
-	mark        uint32
+	index           []int32
+	meta            *Table
+	numericKeyCount int32 // how many keys in entries are numbers
+	gcMark          uint32
 }
 
 type tableEntry struct {
@@ -37,7 +37,7 @@ const maxLinearEntries = 8
 // elements and other entries.
 func (s *State) NewTable(array, entries int) *Table {
 	s.alloc(tableSize + array*valueSize + entriesSize(entries))
-	s.SpendBytes(array*valueSize + entries*entrySize)
+	s.SpendStepsForBytes(array*valueSize + entries*entrySize)
 	t := &Table{}
 	if array > 0 {
 		t.array = make([]Value, 0, array)
@@ -48,14 +48,14 @@ func (s *State) NewTable(array, entries int) *Table {
 	return t
 }
 
-func indexLen(entries int) int {
+func hashIndexLen(entries int) int {
 	if entries <= maxLinearEntries {
 		return 0
 	}
 	return 1 << bits.Len(uint(entries+entries/2))
 }
 
-func entriesSize(entries int) int { return entries*entrySize + 4*indexLen(entries) }
+func entriesSize(entries int) int { return entries*entrySize + 4*hashIndexLen(entries) }
 
 func hashOf(key Value) uint32 {
 	if s := key.str(); s != nil {
@@ -133,13 +133,13 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 		if v := table.array[position]; !v.IsNil() {
 			return Int(position + 1), v
 		}
-		t.steps--
+		t.remainingSteps--
 	}
 	for i := position - len(table.array); i < len(table.entries); i++ {
 		if e := &table.entries[i]; !e.value.IsNil() {
 			return e.key, e.value
 		}
-		t.steps--
+		t.remainingSteps--
 	}
 	return Value{}, Value{}
 }
@@ -169,7 +169,7 @@ func (s *State) Set(t *Table, key, v Value) {
 			continue
 		case ok:
 			t.array = append(t.array, v)
-			if t.numericKeys > 0 {
+			if t.numericKeyCount > 0 {
 				t.removeKey(key)
 				s.moveToArray(t)
 			}
@@ -193,7 +193,7 @@ func (s *State) Set(t *Table, key, v Value) {
 // setItem sets element i of a table that is being constructed. Preceding nils
 // stay in the array, so that #{1, nil, 3} is 3 as in LuaJIT.
 func (s *State) setItem(t *Table, i int, v Value) {
-	if i > len(t.array) && i <= cap(t.array) && t.numericKeys == 0 && !v.IsNil() {
+	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
 	}
 	s.Set(t, Int(i), v)
@@ -228,7 +228,7 @@ func (t *Table) removeKey(key Value) Value {
 	}
 	v := t.entries[i].value
 	t.entries[i].key, t.entries[i].value = Value{}, Value{}
-	t.numericKeys--
+	t.numericKeyCount--
 	return v
 }
 
@@ -290,8 +290,8 @@ func (s *State) growEntries(t *Table, n int) {
 
 func (t *Table) rehash(capacity int) {
 	old := t.entries
-	t.entries, t.index, t.numericKeys = make([]tableEntry, 0, capacity), nil, 0
-	if n := indexLen(capacity); n > 0 {
+	t.entries, t.index, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
+	if n := hashIndexLen(capacity); n > 0 {
 		t.index = make([]int32, n)
 	}
 	for _, e := range old {
@@ -305,7 +305,7 @@ func (t *Table) rehash(capacity int) {
 func (t *Table) insert(e tableEntry) {
 	t.entries = append(t.entries, e)
 	if e.key.isNumber() {
-		t.numericKeys++
+		t.numericKeyCount++
 	}
 	if t.index != nil {
 		mask := uint32(len(t.index) - 1)

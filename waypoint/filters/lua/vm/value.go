@@ -143,10 +143,10 @@ func rawEqual(a, b Value) bool {
 
 // A luaString is a Lua string. Strings are not interned.
 type luaString struct {
-	text string
-	size int    // the bytes that text keeps alive
-	hash uint32 // 0 until it is needed
-	mark uint32
+	text   string
+	size   int    // the bytes that text keeps alive
+	hash   uint32 // 0 until it is needed
+	gcMark uint32
 }
 
 // hashSeed is random so that clients cannot choose colliding table keys.
@@ -172,7 +172,7 @@ type shortLuaString struct {
 func (s *State) String(text string) Value {
 	switch {
 	case len(text) == 1:
-		c := &s.chars[text[0]]
+		c := &s.oneByteStrings[text[0]]
 		if *c == nil {
 			*c = s.shortString(text)
 		}
@@ -198,7 +198,7 @@ func (s *State) shortString(text string) *luaString {
 // allocBytes returns counted memory for a string of n bytes.
 func (s *State) allocBytes(n int) []byte {
 	s.alloc(stringSize + n)
-	s.SpendBytes(n)
+	s.SpendStepsForBytes(n)
 	return make([]byte, n)
 }
 
@@ -220,13 +220,13 @@ type function struct {
 	native   Native
 	upvalues []*upvalueCell
 	env      *Table
-	mark     uint32
+	gcMark   uint32
 }
 
 // An upvalueCell holds a local variable that a closure has captured.
 type upvalueCell struct {
-	v    Value
-	mark uint32
+	v      Value
+	gcMark uint32
 }
 
 // Function returns f as a Lua function. A Go closure must list the Lua values
@@ -245,8 +245,8 @@ type Userdata struct {
 	Data any
 	Meta *Table
 	// Size is the memory that Data keeps alive, in bytes.
-	Size int
-	mark uint32
+	Size   int
+	gcMark uint32
 }
 
 // NewUserdata returns a userdata object that wraps data. size is the number of

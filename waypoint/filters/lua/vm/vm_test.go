@@ -271,7 +271,7 @@ func TestGoPanicBecomesError(t *testing.T) {
 
 // FuzzLoad verifies that no source code causes an internal error.
 func FuzzLoad(f *testing.F) {
-	f.Add(prelude + "return o .. 1, o < o, ('%5.2f'):format(2)")
+	f.Add(programPrelude + "return o .. 1, o < o, ('%5.2f'):format(2)")
 	f.Add(`for i = 1, 3 do local x = {i, [[a]], "\x41\u{48}"} goto b ::b:: end return ("a=1"):gsub("(%w)=%b()", "%1")`)
 	f.Fuzz(func(t *testing.T, source string) {
 		if _, err := evaluate(New(&fixedBudget{limit: 4 << 20}), 1e5, source); errors.Is(err, ErrInternal) {

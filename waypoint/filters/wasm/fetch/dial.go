@@ -13,12 +13,12 @@ import (
 )
 
 // A forbiddenError reports that modules must not be fetched from an address.
-type forbiddenError struct {
+type forbiddenAddressError struct {
 	address netip.Addr
 	reason  string
 }
 
-func (e *forbiddenError) Error() string {
+func (e *forbiddenAddressError) Error() string {
 	return fmt.Sprintf("fetching modules from %s is not allowed: %s", e.address, e.reason)
 }
 
@@ -30,12 +30,12 @@ func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	if err != nil {
 		return err
 	}
-	if netguard.IsMetadata(to.Addr()) || to == f.testBlockedAddr {
-		return &forbiddenError{to.Addr(), "it is a link-local or cloud metadata address"}
+	if netguard.IsCloudMetadataAddr(to.Addr()) || to == f.testBlockedAddr {
+		return &forbiddenAddressError{to.Addr(), "it is a link-local or cloud metadata address"}
 	}
-	for _, p := range f.Blocked {
+	for _, p := range f.BlockedRanges {
 		if p.Contains(to.Addr().Unmap().WithZone("")) {
-			return &forbiddenError{to.Addr(), "BLOCKED_CIDRS_IN_WASM_FETCH contains " + p.String()}
+			return &forbiddenAddressError{to.Addr(), "BLOCKED_CIDRS_IN_WASM_FETCH contains " + p.String()}
 		}
 	}
 	return nil

@@ -20,7 +20,7 @@ func TestForbiddenAddresses(t *testing.T) {
 		"100.100.100.200:80": true, "168.63.129.16:80": true, "[fd00:ec2::254]:80": true, "[fd20:ce::254]:80": true,
 		"10.96.0.1:443": false, "100.100.100.201:80": false, "127.0.0.1:5000": false, "[2001:db8::1]:443": false,
 	} {
-		var forbidden *forbiddenError
+		var forbidden *forbiddenAddressError
 		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want ||
 			!want && err != nil {
 			t.Errorf("%s: %v", address, err)

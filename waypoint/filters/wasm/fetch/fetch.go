@@ -67,7 +67,7 @@ type Fetcher struct {
 	RetryDelay time.Duration
 	// Blocked lists address ranges that are never dialed, in addition to cloud
 	// metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
-	Blocked []netip.Prefix
+	BlockedRanges []netip.Prefix
 	// MaxBytes is the size limit of a module
 	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes
 	// applies.
@@ -178,7 +178,7 @@ func verifyChecksum(got, want string) error {
 // classifyNetworkError wraps a network error in a *retryableError if a retry
 // may help.
 func classifyNetworkError(err error) error {
-	if forbidden, ok := errors.AsType[*forbiddenError](err); ok {
+	if forbidden, ok := errors.AsType[*forbiddenAddressError](err); ok {
 		return forbidden
 	}
 	if _, ok := errors.AsType[*TooLargeError](err); ok {

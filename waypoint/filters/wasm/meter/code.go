@@ -9,23 +9,23 @@ import (
 
 // rewriteCode returns the code section with a fuel check added to each function
 // and loop, and with the refuel function appended.
-func (m *module) rewriteCode(r *reader) ([]byte, error) {
+func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	n := r.readU32()
 	if r.err == nil && uint64(n) != uint64(len(m.funcTypes)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
-	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobal())),
-		binary.AppendUvarint(nil, uint64(m.fuelGlobal())+1)
+	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobalIndex())),
+		binary.AppendUvarint(nil, uint64(m.fuelGlobalIndex())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
 		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall},
-		binary.AppendUvarint(nil, uint64(m.refuelFunc())), []byte{opEnd},
+		binary.AppendUvarint(nil, uint64(m.refuelFuncIndex())), []byte{opEnd},
 	)
 	out := binary.AppendUvarint(nil, uint64(n)+1)
 	for i := range n {
-		f := &funcRewriter{module: m, fuelCheck: check, getFuel: get, setFuel: set}
-		body, err := f.rewrite(r.readSized(), i)
+		f := &funcRewriter{moduleInfo: m, fuelCheckCode: check, getFuelCode: get, setFuelCode: set}
+		body, err := f.rewrite(r.readLengthPrefixed(), i)
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -50,16 +50,16 @@ func (m *module) rewriteCode(r *reader) ([]byte, error) {
 
 // A funcRewriter instruments the body of one function.
 type funcRewriter struct {
-	*module
-	fuelCheck, getFuel, setFuel []byte
+	*moduleInfo
+	fuelCheckCode, getFuelCode, setFuelCode []byte
 	// scratchLocal is the index of an added local variable. It holds the length
 	// operand of a bulk memory instruction, or the result of table.grow.
-	scratchLocal uint32
-	out          []byte
+	scratchLocal  uint32
+	rewrittenBody []byte
 }
 
 func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
-	r := &reader{b: body}
+	r := &binaryReader{b: body}
 	locals := uint64(0)
 	for n := r.readU32(); n > 0 && r.err == nil; n-- {
 		locals += uint64(r.readU32())
@@ -72,10 +72,10 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	}
 	f.scratchLocal = f.paramCounts[shape] + uint32(locals)
 	code := r.b
-	f.out = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheck)), f.fuelCheck...)
+	f.rewrittenBody = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheckCode)), f.fuelCheckCode...)
 	// The second added local holds the stack size including this frame. Storing
 	// it before each call avoids restoring the global at every function exit.
-	stack := binary.AppendUvarint(nil, uint64(f.fuelGlobal())+2)
+	stack := binary.AppendUvarint(nil, uint64(f.fuelGlobalIndex())+2)
 	frame := binary.AppendUvarint(nil, uint64(f.scratchLocal)+1)
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
@@ -86,24 +86,24 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 		case opLoop:
 			r.skipLEB128(5)
 			here := len(code) - len(r.b)
-			f.out = append(append(f.out, code[from:here]...), f.fuelCheck...)
+			f.rewrittenBody = append(append(f.rewrittenBody, code[from:here]...), f.fuelCheckCode...)
 			from = here
 		case opCall, opCallIndirect:
 			skipOperands(r, op)
-			f.out = append(append(f.out, code[from:at]...), beforeCall...)
+			f.rewrittenBody = append(append(f.rewrittenBody, code[from:at]...), beforeCall...)
 			from, calls = at, true
 		case 0xfc:
 			const tableGrow = 15
-			if sub := r.readU32(); sub == tableGrow {
+			if subOpcode := r.readU32(); subOpcode == tableGrow {
 				table := r.readU32()
 				here := len(code) - len(r.b)
-				f.out = append(f.out, code[from:here]...)
+				f.rewrittenBody = append(f.rewrittenBody, code[from:here]...)
 				from = here
-				f.emitGrowthCheck(table)
-			} else if f.skipBulkOperands(r, sub) {
-				f.out = append(f.out, code[from:at]...)
+				f.emitTableGrowCheck(table)
+			} else if f.skipBulkOperands(r, subOpcode) {
+				f.rewrittenBody = append(f.rewrittenBody, code[from:at]...)
 				from = at
-				f.emitBulkCharge()
+				f.emitBulkFuelCharge()
 			}
 		default:
 			skipOperands(r, op)
@@ -112,35 +112,35 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
-	f.out = append(f.out, code[from:]...)
+	f.rewrittenBody = append(f.rewrittenBody, code[from:]...)
 	var prologue []byte
 	if calls {
 		prologue = slices.Concat(
 			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSignedLEB128(64+8*f.scratchLocal),
 			[]byte{opAdd, opLocalTee}, frame,
-			[]byte{opConst}, encodeSignedLEB128(maxStack), []byte{opGreaterUnsigned}, f.trapIf(StackExceeded),
+			[]byte{opConst}, encodeSignedLEB128(maxStackBytes), []byte{opGreaterUnsigned}, f.trapIf(StackExceeded),
 		)
 	}
-	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.out), nil
+	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
 // trapIf returns code that pops a condition and, if the condition is true, sets
 // [SlicesGlobal] to reason and traps.
 func (f *funcRewriter) trapIf(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
-	return append(binary.AppendUvarint(code, uint64(f.fuelGlobal())+1), opUnreachable, opEnd)
+	return append(binary.AppendUvarint(code, uint64(f.fuelGlobalIndex())+1), opUnreachable, opEnd)
 }
 
 // emitGrowthCheck emits code that traps if the preceding table.grow failed on a
 // limit that [Instrument] has added. A plugin that ignored the failure would
 // behave differently on Envoy.
-func (f *funcRewriter) emitGrowthCheck(table uint32) {
+func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	if uint64(table) >= uint64(len(f.tableClamped)) || !f.tableClamped[table] {
 		return
 	}
 	const minusOne = 0x7f
 	result := binary.AppendUvarint(nil, uint64(f.scratchLocal))
-	f.out = append(f.out, slices.Concat(
+	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual},
 		f.trapIf(TableExceeded),
 	)...)
@@ -149,35 +149,35 @@ func (f *funcRewriter) emitGrowthCheck(table uint32) {
 // emitBulkCharge emits code that charges one round of fuel for every 64 bytes
 // that the next instruction writes. The length is on top of the operand stack,
 // and stays there.
-func (f *funcRewriter) emitBulkCharge() {
+func (f *funcRewriter) emitBulkFuelCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
-	f.out = append(f.out, slices.Concat(
-		[]byte{opLocalTee}, length, f.getFuel, []byte{opLocalGet}, length,
-		[]byte{opConst, 6, opShiftRight, opSub}, f.setFuel,
+	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
+		[]byte{opLocalTee}, length, f.getFuelCode, []byte{opLocalGet}, length,
+		[]byte{opConst, 6, opShiftRight, opSub}, f.setFuelCode,
 	)...)
 }
 
 // skipBulkOperands skips the immediate operands of the instruction sub in the
 // 0xfc group. It reports whether the instruction writes a range of memory or of
 // a table.
-func (f *funcRewriter) skipBulkOperands(r *reader, sub uint32) bool {
+func (f *funcRewriter) skipBulkOperands(r *binaryReader, subOpcode uint32) bool {
 	switch {
-	case sub <= 7: // saturating float-to-integer conversions
-	case sub == 8, sub == 10, sub == 12, sub == 14:
+	case subOpcode <= 7: // saturating float-to-integer conversions
+	case subOpcode == 8, subOpcode == 10, subOpcode == 12, subOpcode == 14:
 		// memory.init, memory.copy, table.init, table.copy.
 		r.skipLEB128(5)
 		r.skipLEB128(5)
-	case sub <= 17:
+	case subOpcode <= 17:
 		r.skipLEB128(5)
 	default:
-		r.fail(fmt.Errorf("unsupported instruction 0xfc %d", sub))
+		r.fail(fmt.Errorf("unsupported instruction 0xfc %d", subOpcode))
 	}
-	return sub == 8 || sub >= 10 && sub <= 12 || sub == 14 || sub == 17
+	return subOpcode == 8 || subOpcode >= 10 && subOpcode <= 12 || subOpcode == 14 || subOpcode == 17
 }
 
 // skipOperands skips the immediate operands of the instruction op. It fails r
 // if the instruction is not supported.
-func skipOperands(r *reader, op byte) {
+func skipOperands(r *binaryReader, op byte) {
 	switch {
 	case op == 0x02, op == 0x04, op == 0x0c, op == 0x0d, op == 0x10, op >= 0x20 && op <= 0x26, op == 0x3f, op == 0x40,
 		op == 0x41, op == 0xd0, op == 0xd2:
@@ -211,7 +211,7 @@ func skipOperands(r *reader, op byte) {
 }
 
 // skipMemArg skips the alignment and the offset of a memory instruction.
-func skipMemArg(r *reader) {
+func skipMemArg(r *binaryReader) {
 	if r.readU32() >= 0x40 {
 		r.fail(errors.New("multiple memories are not supported"))
 	}
@@ -220,18 +220,18 @@ func skipMemArg(r *reader) {
 
 // skipVectorOperands skips the immediate operands of the 128-bit vector
 // instruction sub.
-func skipVectorOperands(r *reader, sub uint32) {
+func skipVectorOperands(r *binaryReader, subOpcode uint32) {
 	switch {
-	case sub <= 11, sub == 92, sub == 93:
+	case subOpcode <= 11, subOpcode == 92, subOpcode == 93:
 		skipMemArg(r)
-	case sub == 12, sub == 13:
+	case subOpcode == 12, subOpcode == 13:
 		r.readBytes(16)
-	case sub >= 21 && sub <= 34:
+	case subOpcode >= 21 && subOpcode <= 34:
 		r.readByte()
-	case sub >= 84 && sub <= 91:
+	case subOpcode >= 84 && subOpcode <= 91:
 		skipMemArg(r)
 		r.readByte()
-	case sub > 255:
-		r.fail(fmt.Errorf("unsupported instruction 0xfd %d", sub))
+	case subOpcode > 255:
+		r.fail(fmt.Errorf("unsupported instruction 0xfd %d", subOpcode))
 	}
 }

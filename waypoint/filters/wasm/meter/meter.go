@@ -24,17 +24,17 @@ import (
 // SlicesGlobal is the name of an i32 global that [Instrument] exports. It holds
 // the number of slices of [RoundsPerSlice] rounds that the module may still
 // run. The host sets it before each call.
-const SlicesGlobal = "gowaypoint.slices"
+const FuelSlicesGlobal = "gowaypoint.slices"
 
 // StackGlobal is the name of an i32 global that [Instrument] exports. It holds
 // an estimate of the size of the call stack. The host resets it before each
 // call.
-const StackGlobal = "gowaypoint.stack"
+const StackSizeGlobal = "gowaypoint.stack"
 
 // StartupSlices is the initial value of [SlicesGlobal], about a minute of CPU
 // time. It is enough for plugins that compile thousands of rules when they
 // start.
-const StartupSlices = 120_000
+const StartupFuelSlices = 120_000
 
 // These are the values of [SlicesGlobal] after a module has trapped on a limit
 // other than CPU time.
@@ -46,7 +46,7 @@ const (
 const (
 	// maxStack limits the estimated call stack, which wazero would let grow to
 	// 100 MB. Envoy's V8 allows 1 MB, but the estimate errs on the high side.
-	maxStack = 4 << 20
+	maxStackBytes = 4 << 20
 	// maxTableGrowth is the number of elements that a module can add to each
 	// table. Compilers emit fixed tables, and dynamic linking adds only a few
 	// entries.
@@ -100,14 +100,14 @@ const (
 
 // A module holds the information about a Wasm module that is needed to
 // instrument it.
-type module struct {
+type moduleInfo struct {
 	paramCounts []uint32 // parameter count of each type
 	funcTypes   []uint32 // type index of each defined function
 	// Imported functions and globals precede the module's own in the index
 	// space.
-	importedFuncs, importedGlobals uint32
-	ownGlobals                     uint32
-	hasMemory                      bool
+	importedFuncCount, importedGlobalCount uint32
+	definedGlobalCount                     uint32
+	hasMemory                              bool
 	// tableClamped records for each table whether its maximum size has been
 	// lowered.
 	tableClamped []bool
@@ -115,12 +115,12 @@ type module struct {
 
 // fuelGlobal returns the index of the fuel counter. The next two globals are
 // SlicesGlobal and StackGlobal.
-func (m *module) fuelGlobal() uint32 { return m.importedGlobals + m.ownGlobals }
+func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m.definedGlobalCount }
 
 // refuelFunc returns the index of the added function that is called when the
 // fuel runs out.
-func (m *module) refuelFunc() uint32 {
-	return m.importedFuncs + uint32(len(m.funcTypes))
+func (m *moduleInfo) refuelFuncIndex() uint32 {
+	return m.importedFuncCount + uint32(len(m.funcTypes))
 } // the function count fits in 32 bits
 
 // Instrument returns a copy of the module wasm with the fuel, stack and table
@@ -136,15 +136,15 @@ func Instrument(wasm []byte) ([]byte, error) {
 		return nil, errors.New(
 			"unsupported WebAssembly binary version: expected a version 1 core module, not a component")
 	}
-	m := &module{}
-	r := &reader{b: wasm[8:]}
+	m := &moduleInfo{}
+	r := &binaryReader{b: wasm[8:]}
 	out := append(make([]byte, 0, len(wasm)+len(wasm)/4), wasm[:8]...)
 	last := 0
 	emit := func(id byte, body []byte) {
 		out = append(binary.AppendUvarint(append(out, id), uint64(len(body))), body...)
 	}
 	for len(r.b) > 0 {
-		id, body := r.readByte(), r.readSized()
+		id, body := r.readByte(), r.readLengthPrefixed()
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -156,7 +156,7 @@ func Instrument(wasm []byte) ([]byte, error) {
 			return nil, fmt.Errorf("section %d is out of order", id)
 		}
 		if last < sectionOrder(sectionGlobal) && at > sectionOrder(sectionGlobal) {
-			emit(sectionGlobal, m.addGlobals([]byte{0}, &reader{}))
+			emit(sectionGlobal, m.addGlobals([]byte{0}, &binaryReader{}))
 		}
 		last = at
 		changed, err := m.rewriteSection(id, body)
@@ -188,8 +188,8 @@ func sectionOrder(id byte) int {
 
 // rewriteSection returns the body of the section id as it appears in the
 // instrumented module.
-func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
-	r := &reader{b: body}
+func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
+	r := &binaryReader{b: body}
 	if id > sectionDataCount {
 		return nil, errors.New("unknown section")
 	}
@@ -208,7 +208,7 @@ func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 		// The type of the refuel function.
 		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCounts)-1)))
 	case sectionTable:
-		out = m.clampTables(r)
+		out = m.limitTableSizes(r)
 	case sectionMemory:
 		m.hasMemory = m.hasMemory || r.readU32() > 0
 		return body, r.err
@@ -216,9 +216,9 @@ func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 		out = m.addGlobals(body, r)
 		return out, r.err
 	case sectionExport:
-		for i, name := range []string{SlicesGlobal, StackGlobal} {
+		for i, name := range []string{FuelSlicesGlobal, StackSizeGlobal} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
-			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuelGlobal())+1+uint64(i)))
+			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuelGlobalIndex())+1+uint64(i)))
 		}
 		return body, nil
 	case sectionCode:
@@ -235,18 +235,18 @@ func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 // appendToVector returns the encoded Wasm vector with entry appended and its
 // count incremented.
 func appendToVector(vector, entry []byte) []byte {
-	r := &reader{b: vector}
+	r := &binaryReader{b: vector}
 	n := r.readU32()
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.b, entry)
 }
 
 // addGlobals returns the global section body with the fuel counter,
 // SlicesGlobal and StackGlobal appended. r must be at the start of the section.
-func (m *module) addGlobals(body []byte, r *reader) []byte {
+func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.b) > 0 {
-		m.ownGlobals = r.readU32()
+		m.definedGlobalCount = r.readU32()
 	}
-	for _, initial := range []uint32{RoundsPerSlice, StartupSlices, 0} {
+	for _, initial := range []uint32{RoundsPerSlice, StartupFuelSlices, 0} {
 		body = appendToVector(body,
 			slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
 	}
@@ -255,7 +255,7 @@ func (m *module) addGlobals(body []byte, r *reader) []byte {
 
 // clampTables returns the table section with a maximum size for every table,
 // because wazero's memory limit does not cover tables.
-func (m *module) clampTables(r *reader) []byte {
+func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 	n := r.readU32()
 	out := binary.AppendUvarint(nil, uint64(n))
 	for ; n > 0 && r.err == nil; n-- {
@@ -268,7 +268,7 @@ func (m *module) clampTables(r *reader) []byte {
 	return out
 }
 
-func (m *module) readTypes(r *reader) {
+func (m *moduleInfo) readTypes(r *binaryReader) {
 	for n := r.readU32(); n > 0 && r.err == nil; n-- {
 		if r.readByte() != 0x60 {
 			r.fail(errors.New("the module's type section has an entry that is not a function type"))
@@ -282,14 +282,14 @@ func (m *module) readTypes(r *reader) {
 	m.paramCounts = append(m.paramCounts, 0) // the type of the refuel function
 }
 
-func (m *module) readImports(r *reader) {
+func (m *moduleInfo) readImports(r *binaryReader) {
 	for n := r.readU32(); n > 0 && r.err == nil; n-- {
-		r.readSized()
-		r.readSized()
+		r.readLengthPrefixed()
+		r.readLengthPrefixed()
 		switch kind := r.readByte(); kind {
 		case 0:
 			r.readU32()
-			m.importedFuncs++
+			m.importedFuncCount++
 		case 1:
 			r.readByte()
 			r.readLimits()
@@ -298,7 +298,7 @@ func (m *module) readImports(r *reader) {
 			m.hasMemory = true
 		case 3:
 			r.readBytes(2)
-			m.importedGlobals++
+			m.importedGlobalCount++
 		default:
 			r.fail(fmt.Errorf("unsupported import kind %d", kind))
 		}

@@ -40,7 +40,7 @@ func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g, ok := m.ExportedGlobal(SlicesGlobal).(api.MutableGlobal); ok {
+	if g, ok := m.ExportedGlobal(FuelSlicesGlobal).(api.MutableGlobal); ok {
 		g.Set(slices)
 	}
 	out, err := m.ExportedFunction("f").Call(ctx, x)

@@ -4,21 +4,21 @@ import "errors"
 
 // A reader decodes the binary format of a module from the front of b. After an
 // error, all reads return zero values and err holds the first error.
-type reader struct {
+type binaryReader struct {
 	b   []byte
 	err error
 }
 
 var errTruncated = errors.New("unexpected end of module")
 
-func (r *reader) fail(err error) {
+func (r *binaryReader) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
 	r.b = nil
 }
 
-func (r *reader) readByte() byte {
+func (r *binaryReader) readByte() byte {
 	if len(r.b) == 0 {
 		r.fail(errTruncated)
 		return 0
@@ -29,7 +29,7 @@ func (r *reader) readByte() byte {
 }
 
 // readU32 reads an unsigned LEB128 number of at most 32 bits.
-func (r *reader) readU32() uint32 {
+func (r *binaryReader) readU32() uint32 {
 	var v uint64
 	for shift := 0; shift < 35; shift += 7 {
 		c := r.readByte()
@@ -47,7 +47,7 @@ func (r *reader) readU32() uint32 {
 
 // skipLEB128 skips a signed or unsigned LEB128 number of at most maxBytes
 // bytes.
-func (r *reader) skipLEB128(maxBytes int) {
+func (r *binaryReader) skipLEB128(maxBytes int) {
 	for range maxBytes {
 		if r.readByte() < 0x80 {
 			return
@@ -56,7 +56,7 @@ func (r *reader) skipLEB128(maxBytes int) {
 	r.fail(errors.New("integer encoding is too long"))
 }
 
-func (r *reader) readBytes(n uint32) []byte {
+func (r *binaryReader) readBytes(n uint32) []byte {
 	if uint64(n) > uint64(len(r.b)) {
 		r.fail(errTruncated)
 		return nil
@@ -67,10 +67,10 @@ func (r *reader) readBytes(n uint32) []byte {
 }
 
 // readSized reads a length-prefixed sequence of bytes.
-func (r *reader) readSized() []byte { return r.readBytes(r.readU32()) }
+func (r *binaryReader) readLengthPrefixed() []byte { return r.readBytes(r.readU32()) }
 
 // readLimits reads the initial and the maximum size of a memory or a table.
-func (r *reader) readLimits() (initial, limit uint64) {
+func (r *binaryReader) readLimits() (initial, limit uint64) {
 	flags := r.readByte()
 	initial, limit = uint64(r.readU32()), 1<<32-1
 	if flags&1 != 0 {

@@ -25,25 +25,25 @@ import (
 )
 
 // options holds the command-line flags.
-type options struct {
-	check            bool
-	outFile          string
-	count            int
-	benchtime        time.Duration
-	rounds           int
-	window           time.Duration
-	subcommandRounds int
-	timeout          time.Duration
+type commandFlags struct {
+	checkTargets         bool
+	outFile              string
+	benchmarkCount       int
+	benchtime            time.Duration
+	envoyRounds          int
+	envoyMeasureDuration time.Duration
+	subcommandRounds     int
+	timeout              time.Duration
 }
 
 func main() {
-	var o options
-	flag.BoolVar(&o.check, "check", false, "exit with 1 if a target is missed")
+	var o commandFlags
+	flag.BoolVar(&o.checkTargets, "check", false, "exit with 1 if a target is missed")
 	flag.StringVar(&o.outFile, "out", "", "the file to write; \"\": BENCHMARKS-authz.md beside the library's go.mod")
-	flag.IntVar(&o.count, "count", 6, "how often each benchmark runs; benchstat wants 6 at least")
+	flag.IntVar(&o.benchmarkCount, "count", 6, "how often each benchmark runs; benchstat wants 6 at least")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "how long one run of a benchmark takes")
-	flag.IntVar(&o.rounds, "rounds", 3, "how often each listener of Envoy is measured")
-	flag.DurationVar(&o.window, "window", 2*time.Second, "how long one round takes")
+	flag.IntVar(&o.envoyRounds, "rounds", 3, "how often each listener of Envoy is measured")
+	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "how long one round takes")
 	flag.IntVar(&o.subcommandRounds, "folders", 1, "how often waypoint authz runs with each folder")
 	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute,
 		"how long the whole may take; on two idle processors it is three minutes")
@@ -56,7 +56,7 @@ func main() {
 
 // runWithTimeout calls run with a context that is canceled when o.timeout
 // expires or the process is interrupted.
-func runWithTimeout(o *options) error {
+func runWithTimeout(o *commandFlags) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout,
@@ -68,11 +68,11 @@ func runWithTimeout(o *options) error {
 // libraryBenchmarks selects the benchmarks of packages authz and authz/rbac
 // that the report shows, which measure the cost of a decision and of a
 // configuration push. The other benchmarks are for development of the index.
-const libraryBenchmarks = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
+const libraryBenchmarkPattern = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
 
-func run(ctx context.Context, o *options) error {
+func run(ctx context.Context, o *commandFlags) error {
 	r := &authzbench.Report{
-		Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.Cost{},
+		Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.CPUCost{},
 	}
 	r.Machine.EnvoyVersion = envoy.Version
 	own, err := moduleDir(ctx, "github.com/gowaypoint/gowaypoint/e2e/bench/authz")
@@ -89,12 +89,12 @@ func run(ctx context.Context, o *options) error {
 	if err := measureEnvoy(ctx, o, r); err != nil {
 		return err
 	}
-	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.count), "-benchtime", o.benchtime.String()}
+	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.benchmarkCount), "-benchtime", o.benchtime.String()}
 	if r.EngineOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
 		return err
 	}
 	if r.LibraryOutput, err = goCommand(ctx, library,
-		append(args, "-bench", libraryBenchmarks, "./authz", "./authz/rbac")...); err != nil {
+		append(args, "-bench", libraryBenchmarkPattern, "./authz", "./authz/rbac")...); err != nil {
 		return err
 	}
 	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineOutput); err != nil {
@@ -109,7 +109,7 @@ func run(ctx context.Context, o *options) error {
 	return writeReport(o, r)
 }
 
-func writeReport(o *options, r *authzbench.Report) error {
+func writeReport(o *commandFlags, r *authzbench.Report) error {
 	var text bytes.Buffer
 	if err := r.Write(&text); err != nil {
 		return err
@@ -121,15 +121,15 @@ func writeReport(o *options, r *authzbench.Report) error {
 		0o644); err != nil { // the report is public
 		return err
 	}
-	results, err := r.Check()
-	if err != nil || !o.check {
+	results, err := r.CheckTargets()
+	if err != nil || !o.checkTargets {
 		return err
 	}
 	var missed []error
 	for _, x := range results {
 		if !x.Met {
 			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit,
-				strconv.FormatFloat(x.Measured, 'g', 3, 64), x.LimitLabel))
+				strconv.FormatFloat(x.MeasuredValue, 'g', 3, 64), x.LimitLabel))
 		}
 	}
 	return errors.Join(missed...)
@@ -137,7 +137,7 @@ func writeReport(o *options, r *authzbench.Report) error {
 
 // measureSubcommands builds the waypoint binary and measures its authz
 // subcommands on large directories.
-func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, library string) error {
+func measureSubcommands(ctx context.Context, o *commandFlags, r *authzbench.Report, library string) error {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
 		return err
@@ -147,8 +147,8 @@ func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, l
 	if _, err := goCommand(ctx, library, "build", "-o", waypoint, "./cmd/waypoint"); err != nil {
 		return err
 	}
-	r.SubcommandRuns = map[int]map[string][]authzbench.CommandUsage{}
-	for _, n := range authzbench.DirSizes {
+	r.SubcommandRuns = map[int]map[string][]authzbench.CommandResourceUsage{}
+	for _, n := range authzbench.ManifestDirPolicyCounts {
 		if r.SubcommandRuns[n], err = authzbench.MeasureSubcommands(ctx, waypoint, n, o.subcommandRounds); err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, l
 // measureEnvoy verifies Envoy's decisions and then measures its cost. Each
 // round visits every listener, so that noise on the machine affects all
 // listeners alike.
-func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
+func measureEnvoy(ctx context.Context, o *commandFlags, r *authzbench.Report) error {
 	e, err := authzbench.StartEnvoy(ctx, authzbench.PolicyCounts)
 	if err != nil {
 		return err
@@ -172,9 +172,9 @@ func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
 			}
 		}
 	}
-	for i := range o.rounds {
+	for i := range o.envoyRounds {
 		for _, n := range append([]int{authzbench.NoRBAC}, authzbench.PolicyCounts...) {
-			cost, err := e.Measure(ctx, n, o.window)
+			cost, err := e.Measure(ctx, n, o.envoyMeasureDuration)
 			if err != nil {
 				return errors.Join(err, e.Stop())
 			}

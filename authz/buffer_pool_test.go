@@ -1,0 +1,74 @@
+package authz
+
+import (
+	"reflect"
+	"sync"
+	"testing"
+)
+
+// TestPooledBuffersAreCleared verifies that pooled buffers keep only their
+// capacity, so that a decision never sees data from an earlier request.
+func TestPooledBuffersAreCleared(t *testing.T) {
+	several := &Header{Name: "x-a", Pattern: Exact("b")}
+	s := mustCompileSet(Deny, Policy{
+		"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}},
+	})
+	s.indexedAttributes = []indexedAttribute{
+		{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal},
+	}
+	e := s.newEvaluation(&Request{
+		HTTP: true, Path: "/a", Headers: mapHeaders{"x-a": {"1", "2"}},
+		FilterState: mapFilterState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"},
+	})
+	e.attributeCache = &attributeCache{attributes: s.indexedAttributes}
+	for i := range s.indexedAttributes {
+		if v := e.attributeCache.valuesOf(&e, uint8(i), possibleMatch); v.cardinality == noValue {
+			t.Fatalf("attribute %d is not there", i)
+		}
+	}
+	var pool sync.Pool
+	e.attributeCache.release(&pool)
+	e.headerLines.release(&pool)
+	for _, kept := range []any{e.attributeCache, e.headerLines} {
+		v := reflect.ValueOf(kept).Elem()
+		for i := range v.NumField() {
+			name, f := v.Type().Field(i).Name, v.Field(i)
+			if name == "attributes" { // belongs to the set, not the request
+				continue
+			}
+			if f.Kind() == reflect.Slice {
+				if f.Len() > 0 {
+					t.Errorf("%T.%s has %d elements", kept, name, f.Len())
+				}
+				f = f.Slice(0, f.Cap())
+				if name == "joined" { // bytes past the length are never read
+					continue
+				}
+			}
+			for k := range f.Len() {
+				if !f.Index(k).IsZero() {
+					t.Errorf("%T.%s[%d] is left: %v", kept, name, k, f.Index(k))
+				}
+			}
+		}
+	}
+}
+
+// TestOversizedBuffersAreNotPooled verifies that buffers grown by an unusually
+// large request are left to the garbage collector instead of being cleared for
+// reuse.
+func TestOversizedBuffersAreNotPooled(t *testing.T) {
+	for _, capacity := range []int{maxPooledBufferCapacity, maxPooledBufferCapacity + 1} {
+		var pool sync.Pool
+		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)},
+			&headerLineCache{values: make([]string, 1, capacity)}, &headerLineCache{joinedValues: make([]byte, 1, capacity)}
+		c.release(&pool)
+		values.release(&pool)
+		joined.release(&pool)
+		want := capacity == maxPooledBufferCapacity
+		if kept := [3]bool{len(c.valueBuffer) == 0, len(values.values) == 0,
+			len(joined.joinedValues) == 0}; kept != [3]bool{want, want, want} {
+			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", capacity, kept)
+		}
+	}
+}

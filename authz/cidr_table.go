@@ -1,0 +1,69 @@
+package authz
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+)
+
+// A cidrTable finds all address ranges that contain a given address. Like a
+// prefixTable, it is a sorted list in which each range links to the smallest
+// other range that contains it.
+type cidrTable struct {
+	prefixes      []netip.Prefix
+	parentIndexes []int32 // -1 if no other range contains this one
+	entries       []indexEntry
+}
+
+func newCIDRTable(entries map[string]indexEntry) *cidrTable {
+	n := len(entries)
+	t := &cidrTable{prefixes: make([]netip.Prefix, 0, n), parentIndexes: make([]int32, n), entries: make([]indexEntry, n)}
+	for text := range entries {
+		t.prefixes = append(t.prefixes, decodeCIDR(text))
+	}
+	slices.SortFunc(t.prefixes, func(a, b netip.Prefix) int {
+		return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits())
+	})
+	open := int32(-1)
+	for i, rng := range t.prefixes {
+		for open >= 0 && !t.prefixes[open].Contains(rng.Addr()) {
+			open = t.parentIndexes[open]
+		}
+		t.parentIndexes[i], t.entries[i] = open, entries[encodeCIDR(rng)]
+		open = int32(i)
+	}
+	return t
+}
+
+// smallestMatch returns the index of the smallest range that contains addr, or
+// -1 if there is none. Following t.parents from that index yields the other
+// ranges that contain addr.
+func (t *cidrTable) smallestContainingRange(addr netip.Addr) int32 {
+	from, to := 0, len(t.prefixes)
+	for from < to {
+		middle := int(uint(from+to) / 2)
+		if t.prefixes[middle].Addr().Compare(addr) <= 0 {
+			from = middle + 1
+		} else {
+			to = middle
+		}
+	}
+	i := int32(from) - 1
+	for i >= 0 && !t.prefixes[i].Contains(addr) {
+		i = t.parentIndexes[i]
+	}
+	return i
+}
+
+// encodeCIDR encodes p as a string for use in an index key. decodeCIDR reverses
+// it.
+func encodeCIDR(p netip.Prefix) string {
+	text, _ := p.MarshalBinary() // cannot fail: Compile validates ranges
+	return string(text)
+}
+
+func decodeCIDR(text string) netip.Prefix {
+	var p netip.Prefix
+	_ = p.UnmarshalBinary([]byte(text)) // text was produced by encodeCIDR
+	return p
+}

@@ -1,0 +1,142 @@
+package authz
+
+// mismatchReasons returns the reasons why c does not evaluate to want under
+// match mode r. It must be called only if c evaluates to !want.
+func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, want bool) []Reason {
+	switch c := c.(type) {
+	case And:
+		return e.mismatchReasonsForParts(c, r, want, !want)
+	case Or:
+		if len(c) == 0 {
+			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
+		}
+		return e.mismatchReasonsForParts(c, r, want, want)
+	case *indexedOr:
+		return e.mismatchReasons(c.Or, r, want)
+	case *Not:
+		return e.mismatchReasons(c.Clause, r.negated(), !want)
+	}
+	return e.leafReasons(c, !want)
+}
+
+// mismatchReasonsForParts combines the reasons of the parts that do not
+// evaluate to want. If oneIsEnough is set, changing any one part would be
+// sufficient, so the reasons are returned as alternatives.
+func (e *requestEvaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, oneIsEnough bool) []Reason {
+	var choice [][]Reason
+	for _, part := range parts {
+		if e.matchClause(part, r) != want {
+			choice = append(choice, e.mismatchReasons(part, r, want))
+		}
+	}
+	if !oneIsEnough {
+		var all reasonMerger
+		for _, reasons := range choice {
+			all.add(reasons...)
+		}
+		return all.mergedReasons(" and ", e.maxListedValues)
+	}
+	// Merge alternatives that test the same attribute into one reason, such as
+	// "GET" or "HEAD".
+	var single reasonMerger
+	var compound [][]Reason
+	for _, reasons := range choice {
+		if len(reasons) == 1 && reasons[0].AnyOf == nil {
+			single.add(reasons[0])
+		} else {
+			compound = append(compound, reasons)
+		}
+	}
+	for _, x := range single.mergedReasons(" or ", e.maxListedValues) {
+		compound = append(compound, []Reason{x})
+	}
+	if len(compound) == 1 {
+		return compound[0]
+	}
+	return []Reason{{AnyOf: compound}}
+}
+
+// A reasonMerger collects reasons and merges those that have the same attribute
+// and actual value. A policy with ten thousand principals thus yields one
+// reason. To keep that cheap, the expected values are joined only once, at the
+// end.
+type reasonMerger struct {
+	reasons        []Reason
+	expectedValues [][]string        // expected values of each reason
+	reasonIndexes  map[[2]string]int // keyed by attribute and actual value
+}
+
+func (m *reasonMerger) add(reasons ...Reason) {
+	for _, x := range reasons {
+		subject := [2]string{x.Attribute, x.Got}
+		if at, ok := m.reasonIndexes[subject]; ok && x.AnyOf == nil {
+			if w := m.expectedValues[at]; len(w) > 1 || w[0] != x.Wanted {
+				m.expectedValues[at] = append(w, x.Wanted)
+			}
+			continue
+		}
+		if x.AnyOf == nil {
+			if m.reasonIndexes == nil {
+				m.reasonIndexes = map[[2]string]int{}
+			}
+			m.reasonIndexes[subject] = len(m.reasons)
+		}
+		m.reasons, m.expectedValues = append(m.reasons, x), append(m.expectedValues, []string{x.Wanted})
+	}
+}
+
+// result returns the merged reasons, with the expected values of each reason
+// joined by joiner. If limit is not zero, long lists of expected values are
+// abbreviated to limit entries.
+func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
+	for i, wanted := range m.expectedValues {
+		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
+	}
+	return m.reasons
+}
+
+// resultReasons returns the reasons why c evaluated to result under match mode
+// r. If one part of an And or Or determines the result, only the first such
+// part is reported.
+func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool) []Reason {
+	var parts []Clause
+	var oneIsEnough bool
+	switch c := c.(type) {
+	case And:
+		parts, oneIsEnough = c, !result
+	case Or:
+		parts, oneIsEnough = c, result
+	case *indexedOr:
+		parts, oneIsEnough = c.Or, result
+	case *Not:
+		return e.reasonsForResult(c.Clause, r.negated(), !result)
+	case Always:
+		return nil
+	default:
+		return e.leafReasons(c, !result)
+	}
+	var all reasonMerger
+	for _, part := range parts {
+		if e.matchClause(part, r) != result {
+			continue
+		}
+		all.add(e.reasonsForResult(part, r, result)...)
+		if oneIsEnough {
+			break
+		}
+	}
+	return all.mergedReasons(" and ", e.maxListedValues)
+}
+
+// leafReasons returns the reason for c, a clause without subclauses. It marks
+// the actual value as ambiguous if the two match modes disagree.
+func (e *requestEvaluation) leafReasons(c Clause, negated bool) []Reason {
+	x := e.describeLeafClause(c)
+	if negated {
+		x.Wanted = "not " + x.Wanted
+	}
+	if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
+		x.Got += " (ambiguous)"
+	}
+	return []Reason{x}
+}

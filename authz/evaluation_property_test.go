@@ -1,0 +1,434 @@
+package authz
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// propertyIterations is the number of random cases for each property test. The
+// properties apply to all policies and requests. The tests generate them from a
+// small vocabulary, so that matches are frequent.
+
+const propertyIterations = 20_000
+
+// iterationCount returns n, or a tenth of n with -short. Short mode is meant
+// for the race detector, under which each case costs ten times as much and
+// additional cases on a single goroutine cannot reveal a race.
+func iterationCount(n uint64) uint64 {
+	if testing.Short() {
+		return n / 10
+	}
+	return n
+}
+
+// A generator generates random clauses, policies and requests.
+type policyGenerator struct {
+	*rand.Rand
+	repeatHeaders   bool // headers may be repeated
+	ambiguousValues bool // unknown addresses and invalid UTF-8
+}
+
+func checkProperty(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
+	t.Helper()
+	for seed := range iterationCount(propertyIterations) {
+		w.Rand = rand.New(rand.NewPCG(seed, 1))
+		if problem := check(w); problem != "" {
+			t.Fatalf("seed %d: %s", seed, problem)
+		}
+	}
+}
+
+func (w policyGenerator) randomWord() string {
+	words := []string{"a", "b", "ab", "a,b", "", "A"}
+	if w.ambiguousValues && w.IntN(4) == 0 {
+		return "a\xff"
+	}
+	return words[w.IntN(len(words))]
+}
+
+func (w policyGenerator) randomPattern() Pattern {
+	text := w.randomWord()
+	switch w.IntN(7) {
+	case 0:
+		return Exact(text)
+	case 1:
+		return Prefix(text)
+	case 2:
+		return Suffix(text)
+	case 3:
+		return Contains(text)
+	case 4:
+		return Exact(text).IgnoreCase()
+	}
+	expr := []string{".+", ".*a.*", "a|b", "[^b]*", "a(.+|)"}[w.IntN(5)]
+	p, err := Regex(expr)
+	if err != nil {
+		panic(err)
+	}
+	return p
+}
+
+func (w policyGenerator) randomCIDR() netip.Prefix {
+	return netip.PrefixFrom(w.randomAddr(), 24+w.IntN(9))
+}
+
+func (w policyGenerator) randomAddr() netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 0, 0, byte(w.IntN(3))})
+}
+
+func (w policyGenerator) ambiguousAddr() netip.Addr {
+	if w.ambiguousValues {
+		switch w.IntN(6) {
+		case 0, 1:
+			return netip.Addr{}
+		case 2:
+			return netip.AddrFrom16(w.randomAddr().As16()) // IPv4-mapped IPv6 address
+		}
+	}
+	return w.randomAddr()
+}
+
+// filterStateAddr returns a random value for the filter state key "b". It is
+// usually an address.
+func (w policyGenerator) filterStateAddr() string {
+	if addr := w.ambiguousAddr(); addr.IsValid() {
+		return addr.String()
+	}
+	return "unknown"
+}
+
+func (w policyGenerator) clause(depth int) Clause {
+	if depth > 0 && w.IntN(3) > 0 {
+		switch w.IntN(3) {
+		case 0:
+			return And(w.clauses(depth-1, w.IntN(4)))
+		case 1:
+			return Or(w.clauses(depth-1, w.IntN(4)))
+		}
+		return &Not{w.clause(depth - 1)}
+	}
+	switch w.IntN(13) {
+	case 12:
+		return &AddressText{
+			Of:      Address(w.IntN(4)),
+			Pattern: []Pattern{Prefix("10."), Exact("10.0.0.1"), Contains("::ffff:")}[w.IntN(3)],
+		}
+	case 0:
+		return Always{}
+	case 1:
+		return &Path{w.randomPattern()}
+	case 2:
+		return &IP{Address(w.IntN(4)), w.randomCIDR()}
+	case 3:
+		port := uint32(80 + w.IntN(3))
+		return &DestinationPort{port, port + 1}
+	case 4:
+		return &ServerName{w.randomPattern()}
+	case 5:
+		p := w.randomPattern()
+		return &Authenticated{&p}
+	case 6:
+		return &FilterStateIs{w.randomWord(), w.randomPattern()}
+	case 7:
+		return &FilterStateIP{w.randomWord(), []netip.Prefix{w.randomCIDR()}, w.IntN(2) == 0}
+	case 8:
+		test := ValueAnyOf{
+			&ValueString{w.randomPattern()}, &ValueListHas{&ValueString{w.randomPattern()}}, ValuePresent(w.IntN(2) == 0),
+		}
+		return &MetadataIs{DynamicMetadata, "f", []string{w.randomWord()}, test[w.IntN(3)], w.IntN(2) == 0}
+	}
+	name := []string{"x-a", "x-b", "via"}[w.IntN(3)]
+	return &Header{
+		Name: name, coalesced: OneLine(name), Test: HeaderTest(w.IntN(3)), Pattern: w.randomPattern(), From: 1, To: 3,
+		Present: w.IntN(2) == 0, Invert: w.IntN(3) == 0, MissingIsEmpty: w.IntN(3) == 0,
+	}
+}
+
+func (w policyGenerator) clauses(depth, n int) []Clause {
+	var all []Clause
+	for range n {
+		all = append(all, w.clause(depth))
+	}
+	return all
+}
+
+func (w policyGenerator) policies() []Policy {
+	var all []Policy
+	for i := range w.IntN(4) {
+		all = append(all, Policy{fmt.Sprint("p", i), w.clauses(2, 1+w.IntN(2)), w.clauses(2, 1+w.IntN(2))})
+	}
+	return all
+}
+
+func (w policyGenerator) headerValues() []string {
+	n := w.IntN(2)
+	if w.repeatHeaders {
+		n = w.IntN(4)
+	}
+	var all []string
+	for range n {
+		all = append(all, []string{w.randomWord(), "1", "2"}[w.IntN(3)])
+	}
+	return all
+}
+
+func (w policyGenerator) request() *Request {
+	list, err := structpb.NewList([]any{"a", "b"})
+	if err != nil {
+		panic(err)
+	}
+	claims := &structpb.Struct{
+		Fields: map[string]*structpb.Value{"a": structpb.NewStringValue(w.randomWord()), "b": structpb.NewListValue(list)},
+	}
+	return &Request{
+		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.randomWord(),
+		Headers:     mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
+		FilterState: mapFilterState{"a": w.randomWord(), "b": w.filterStateAddr()}, Metadata: fixedMetadata{claims},
+		Peer: []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)], ServerName: w.randomWord(),
+		SourceIP: w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(),
+		AlsoRemoteIP: w.ambiguousAddr(),
+		Destination:  netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
+	}
+}
+
+type mapHeaders map[string][]string
+
+func (h mapHeaders) Header(name string, i int) (string, bool) {
+	if i < len(h[name]) {
+		return h[name][i], true
+	}
+	return "", false
+}
+
+type mapFilterState map[string]string
+
+func (s mapFilterState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
+
+type fixedMetadata struct{ claims *structpb.Struct }
+
+func (m fixedMetadata) Metadata(MetadataSource, string) *structpb.Struct { return m.claims }
+
+func mustCompileSet(action Action, policies ...Policy) *PolicySet {
+	s, err := Compile(action, policies)
+	if err != nil {
+		panic(err)
+	}
+	return s
+}
+
+func newTestEvaluation(r *Request) *requestEvaluation {
+	e := mustCompileSet(Allow).newEvaluation(r)
+	return &e
+}
+
+func TestExplainAgreesWithDecide(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
+		action := Action(w.IntN(3))
+		s, r := mustCompileSet(action, w.policies()...), w.request()
+		d, x := s.Decide(r), s.Explain(r)
+		if d != x.Decision {
+			return fmt.Sprintf("Decide says %+v, Explain %+v", d, x.Decision)
+		}
+		first := slices.IndexFunc(x.Policies, func(p PolicyExplanation) bool { return p.Matched })
+		if (first >= 0) != (d.Policy != "") || first >= 0 && x.Policies[first].Policy != d.Policy {
+			return fmt.Sprintf("the first policy that matched is not the one that decided: %+v", x)
+		}
+		for _, p := range x.Policies {
+			if !p.Matched && len(p.Reasons) == 0 {
+				return fmt.Sprintf("policy %s did not match, for no reason", p.Policy)
+			}
+		}
+		return ""
+	})
+}
+
+func TestCertainMatchImpliesPossibleMatch(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
+			return fmt.Sprintf("%+v holds certainly but not possibly", c)
+		}
+		return ""
+	})
+}
+
+func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
+	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		if w.hasNonAddressIPClause(c) {
+			return ""
+		}
+		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
+			return fmt.Sprintf("%+v has two readings", c)
+		}
+		return ""
+	})
+}
+
+// testsNonAddressState reports whether c contains a FilterStateIP clause on the
+// key "a", which never holds an address. Such a clause is ambiguous even if the
+// generator produces no ambiguous values.
+func (w policyGenerator) hasNonAddressIPClause(c Clause) bool {
+	switch c := c.(type) {
+	case And:
+		return slices.ContainsFunc(c, w.hasNonAddressIPClause)
+	case Or:
+		return slices.ContainsFunc(c, w.hasNonAddressIPClause)
+	case *Not:
+		return w.hasNonAddressIPClause(c.Clause)
+	case *FilterStateIP:
+		return c.Key == "a"
+	}
+	return false
+}
+
+func TestDoubleNegation(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		for _, r := range []matchMode{certainMatch, possibleMatch} {
+			if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
+				return fmt.Sprintf("not(not %+v) is not the same", c)
+			}
+		}
+		return ""
+	})
+}
+
+func TestSimplifyKeepsMeaning(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		simple, err := simplifyClause(c)
+		if err != nil {
+			return err.Error()
+		}
+		for _, r := range []matchMode{certainMatch, possibleMatch} {
+			if e.matchClause(c, r) != e.matchClause(simple, r) {
+				return fmt.Sprintf("%+v simplified to %+v", c, simple)
+			}
+		}
+		return ""
+	})
+}
+
+func TestAddingPoliciesIsMonotonic(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true, ambiguousValues: true}, func(w policyGenerator) string {
+		policies, r := w.policies(), w.request()
+		more := append(slices.Clone(policies), Policy{"more", w.clauses(2, 1), w.clauses(2, 1)})
+		if !mustCompileSet(Deny, policies...).Decide(r).Allowed && mustCompileSet(Deny, more...).Decide(r).Allowed {
+			return "one more DENY policy allows more"
+		}
+		if mustCompileSet(Allow, policies...).Decide(r).Allowed && !mustCompileSet(Allow, more...).Decide(r).Allowed {
+			return "one more ALLOW policy allows less"
+		}
+		if !mustCompileSet(Log, more...).Decide(r).Allowed {
+			return "a LOG set denies"
+		}
+		return ""
+	})
+}
+
+// TestRepeatingHeaderGrantsNoAccess verifies that a request with a repeated
+// header is allowed only if it would also be allowed with each of the lines by
+// itself.
+func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
+	checkProperty(t, policyGenerator{repeatHeaders: true}, func(w policyGenerator) string {
+		policies, r := w.policies(), w.request()
+		lines := r.Headers.(mapHeaders)["x-a"]
+		for _, action := range []Action{Allow, Deny} {
+			s := mustCompileSet(action, policies...)
+			if !s.Decide(r).Allowed {
+				continue
+			}
+			for _, line := range lines {
+				alone := *r
+				alone.Headers = mapHeaders{
+					"x-a": {line}, "x-b": r.Headers.(mapHeaders)["x-b"], "via": r.Headers.(mapHeaders)["via"],
+				}
+				if !s.Decide(&alone).Allowed {
+					return fmt.Sprintf("%v: x-a %q is allowed, but %q alone is not", action, lines, line)
+				}
+			}
+		}
+		return ""
+	})
+}
+
+func TestCompileCopiesClauses(t *testing.T) {
+	h := &Header{Name: "x-a", Pattern: Exact("a")}
+	permissions := []Clause{h, &Path{Exact("/b")}}
+	s := mustCompileSet(Allow, Policy{"p", permissions, []Clause{Always{}}})
+	h.Pattern, permissions[1] = Exact("changed"), Always{}
+	if !s.Decide(&Request{HTTP: true, Headers: mapHeaders{"x-a": {"a"}}}).Allowed {
+		t.Error("the set changed with the header")
+	}
+	if s.Decide(&Request{HTTP: true}).Allowed {
+		t.Error("the set changed with the slice")
+	}
+}
+
+func TestCompileErrors(t *testing.T) {
+	ok := []Clause{Always{}}
+	for name, policies := range map[string][]Policy{
+		`duplicate policy name "p"`:           {{"p", ok, ok}, {"p", ok, ok}},
+		`policy "p": permissions: nil clause`: {{"p", []Clause{nil}, ok}},
+		`policy "p": principals: nil clause`:  {{"p", ok, []Clause{And{&Not{nil}}}}},
+		`policy "p": permissions: header "": the name is empty or the match type is unknown`: {
+			{"p", []Clause{&Header{}}, ok},
+		},
+		`policy "p": permissions: invalid address range`: {
+			{"p", []Clause{&IP{}}, ok},
+		},
+		`policy "p": permissions: empty path template`: {
+			{"p", []Clause{&URITemplate{}}, ok},
+		},
+		`policy "p": permissions: filter state "k": invalid address range`: {
+			{"p", []Clause{&FilterStateIP{Key: "k", Ranges: make([]netip.Prefix, 1)}}, ok},
+		},
+		`policy "p": permissions: metadata "f": path must not be empty`: {
+			{"p", []Clause{&MetadataIs{Filter: "f"}}, ok},
+		},
+		`policy "p": permissions: metadata: value test is nil`: {
+			{"p", []Clause{&MetadataIs{Filter: "f", Path: []string{"a"}}}, ok},
+		},
+	} {
+		if s, err := Compile(Allow, policies); err == nil || err.Error() != name || s != nil {
+			t.Errorf("%v, want %s", err, name)
+		}
+	}
+	for _, c := range []Clause{(*Not)(nil), (*Header)(nil), (*Authenticated)(nil), And{&Not{(*IP)(nil)}}} {
+		if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{c}}}); err == nil ||
+			err.Error() != `policy "p": principals: nil clause` {
+			t.Errorf("%T: %v", c, err)
+		}
+	}
+	empty := &MetadataIs{Path: []string{"a"}, Value: &ValueListHas{(*ValueString)(nil)}}
+	if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{empty}}}); err == nil {
+		t.Error("a test that is nil compiles")
+	}
+	if _, err := Compile(Log+1, nil); err == nil {
+		t.Error("an unknown action compiles")
+	}
+}
+
+func TestNilSet(t *testing.T) {
+	var s *PolicySet
+	want := Decision{Allowed: true}
+	if d := s.Decide(&Request{}); d != want || s.Len() != 0 || s.Action() != Allow {
+		t.Errorf("a nil set says %+v", d)
+	}
+	if x := s.Explain(&Request{}); !reflect.DeepEqual(x, Explanation{Decision: want, Nearest: -1}) {
+		t.Errorf("a nil set explains %+v", x)
+	}
+	if got := s.Explain(&Request{}).String(); got != "allowed: no policy is enforced\n" {
+		t.Errorf("a nil set explains %q", got)
+	}
+	if (Decision{}).Allowed {
+		t.Error("the zero Decision allows")
+	}
+}

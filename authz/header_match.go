@@ -1,0 +1,95 @@
+package authz
+
+import "strings"
+
+// matchHeader reports whether the request satisfies h under match mode r. The
+// header may occur any number of times.
+func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
+	first, ok := e.headerLine(h.Name, 0)
+	if h.Test == HeaderPresent {
+		present := ok || h.MissingIsEmpty
+		return (present == h.Present) != h.Invert
+	}
+	if !ok {
+		// first is empty here.
+		return h.MissingIsEmpty && h.matchValue(first, r)
+	}
+	if h.Name == ":path" {
+		if h.Invert {
+			r = r.negated()
+		}
+		return e.matchPathWithQuery(r, func(target string) bool { return h.matchUninverted(target, r) }) != h.Invert
+	}
+	if h.singleValued {
+		return h.matchValue(first, r)
+	}
+	if _, more := e.headerLine(h.Name, 1); !more {
+		return h.matchValue(first, r)
+	}
+
+	lines, joined := e.repeatedHeaderLines(h.Name)
+	if r == certainMatch {
+		for _, v := range lines {
+			if !h.matchValue(v, r) {
+				return false
+			}
+		}
+		return !h.Joined && !h.coalesced || h.matchValue(joined, r)
+	}
+	for _, v := range lines {
+		if h.matchValue(v, r) {
+			return true
+		}
+	}
+	return h.matchValue(joined, r)
+}
+
+// matchValue reports whether the single header value v satisfies h, taking
+// h.Invert into account.
+func (h *Header) matchValue(v string, r matchMode) bool {
+	if h.Invert {
+		return !h.matchUninverted(v, r.negated())
+	}
+	return h.matchUninverted(v, r)
+}
+
+func (h *Header) matchUninverted(v string, r matchMode) bool {
+	if h.Test == HeaderInRange {
+		n, ok := parseInt64(v)
+		return ok && h.From <= n && n < h.To
+	}
+	if r == possibleMatch && h.foldedPattern != nil {
+		return h.foldedPattern.match(v, r)
+	}
+	return h.Pattern.match(v, r)
+}
+
+// parseInt64 parses a decimal integer as Envoy's range match does, allowing a
+// sign and surrounding white space. Unlike strconv.ParseInt, it does not
+// allocate an error for a header that is not a number.
+func parseInt64(s string) (int64, bool) {
+	s = strings.Trim(s, " \t\n\v\f\r")
+	negative := false
+	if s != "" && (s[0] == '-' || s[0] == '+') {
+		negative, s = s[0] == '-', s[1:]
+	}
+	if s == "" {
+		return 0, false
+	}
+	const limit = 1 << 63 // magnitude of the smallest int64
+	var n uint64
+	for i := range len(s) {
+		digit := uint64(s[i] - '0')
+		if digit > 9 || n > (limit-digit)/10 {
+			return 0, false
+		}
+		n = n*10 + digit
+	}
+	switch {
+	case negative:
+		return int64(-n), true // wraps correctly, even for -1<<63
+	case n == limit:
+		return 0, false
+	}
+	return int64(n), true
+}

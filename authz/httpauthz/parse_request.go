@@ -1,0 +1,239 @@
+package httpauthz
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/textproto"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/guard"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// A requestError is the reason why a request is rejected before any policy is
+// evaluated, together with the HTTP status to send.
+type requestError struct {
+	status  int
+	message string
+}
+
+func (p *requestError) Error() string { return p.message }
+
+func badRequestf(format string, args ...any) *requestError {
+	return &requestError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+}
+
+// A parsedRequest is an HTTP request that has been validated and converted for
+// policy evaluation.
+type parsedRequest struct {
+	attributes *authz.Request // input to the policies
+	// otherTargets lists additional request targets that policies must allow.
+	// See pathInterpretations.
+	otherTargets   []string
+	forwardRequest *http.Request // passed to the next handler
+}
+
+// requestsToAuthorize returns every request that the policies must allow: the
+// request itself and one variant for each of r.otherTargets.
+func (r *parsedRequest) requestsToAuthorize() []*authz.Request {
+	all := []*authz.Request{r.attributes}
+	for _, target := range r.otherTargets {
+		other := *r.attributes
+		other.Path, other.OtherPaths = target, nil
+		all = append(all, &other)
+	}
+	return all
+}
+
+func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) {
+	if err := checkHost(r); err != nil {
+		return nil, err
+	}
+	r = stripUnsafeUpgrades(r)
+	out := &parsedRequest{forwardRequest: r, attributes: &authz.Request{
+		HTTP: true, Method: r.Method, Scheme: "http", Authority: r.Host, PathNormalized: true,
+		Headers: httpHeaders(r.Header), Destination: o.destinationAddr(r),
+	}}
+	if err := o.parseTarget(r, out); err != nil {
+		return nil, err
+	}
+	if r.TLS != nil {
+		out.attributes.Scheme, out.attributes.ServerName = "https", strings.ToLower(r.TLS.ServerName)
+	}
+	o.setClientAddresses(r, out.attributes)
+	identity, callbackErr := o.clientIdentity(r)
+	if callbackErr != nil {
+		return nil, &requestError{http.StatusForbidden, callbackErr.Error()}
+	}
+	guard.SetPeerIdentity(out.attributes, identity)
+	if o.Claims != nil {
+		claims, callbackErr := o.Claims(r)
+		if callbackErr == nil {
+			out.attributes.Metadata, callbackErr = guard.ClaimsMetadata(claims)
+		}
+		if callbackErr != nil {
+			return nil, &requestError{http.StatusForbidden, callbackErr.Error()}
+		}
+	}
+	return out, nil
+}
+
+// checkHost returns an error unless r has exactly one valid host. In HTTP/2 the
+// host is in :authority, and net/http passes any additional Host header on to
+// handlers, which might trust it.
+func checkHost(r *http.Request) *requestError {
+	if r.Host == "" {
+		return badRequestf("the request has no host")
+	}
+	if strings.ContainsAny(r.Host, "/\\@?#, \t") {
+		return badRequestf("invalid host %q", r.Host)
+	}
+	for _, other := range r.Header["Host"] {
+		if other != r.Host {
+			return badRequestf("the request has conflicting hosts %q and %q", r.Host, other)
+		}
+	}
+	return nil
+}
+
+// parseTarget validates and normalizes the request target of r and stores the
+// result in out. If the normalized target differs from the one that the client
+// sent, the next handler also receives the normalized target.
+func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError {
+	u := r.URL
+	if u == nil || u.Opaque != "" || u.User != nil {
+		return badRequestf("the request target is not a path")
+	}
+	if r.Method == http.MethodConnect && u.Path == "" {
+		return nil // the target is a host
+	}
+	// net/http does not treat "#" as the start of a fragment, but most other
+	// software does.
+	if strings.Contains(u.RawPath, "#") || strings.Contains(u.RawQuery, "#") || u.Fragment != "" {
+		return badRequestf("the request target contains a fragment (#)")
+	}
+	sent := u.EscapedPath()
+	if sent == "" {
+		sent = "/"
+	}
+	if sent[0] != '/' && (sent != "*" || r.Method != http.MethodOptions) {
+		return badRequestf("the path %q does not start with a slash", sent)
+	}
+	query := ""
+	if u.RawQuery != "" || u.ForceQuery {
+		query = "?" + u.RawQuery
+	}
+	paths := o.Paths
+	if paths == pathnorm.None {
+		paths = pathnorm.Base
+	}
+	path, _, ok := pathnorm.Normalize(sent, paths)
+	if !ok {
+		return badRequestf("the path %q contains a NUL byte", sent)
+	}
+	if path != "*" {
+		others, ok := interpretPath(path)
+		if !ok {
+			return badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is "+
+				"longer than %d bytes", maxAmbiguousPathLength)
+		}
+		for _, resolved := range others.resolvedPaths {
+			out.otherTargets = append(out.otherTargets, resolved+query)
+		}
+		out.attributes.OtherPaths = others.spellings
+	}
+	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
+		forward, err := withPath(r, path, query)
+		if err != nil {
+			return err
+		}
+		out.forwardRequest = forward
+	}
+	out.attributes.Path = path + query
+	return nil
+}
+
+// withPath returns a shallow copy of r with the given path and query. The new
+// target is in origin form, without scheme and host, as most clients send it.
+func withPath(r *http.Request, path, query string) (*http.Request, *requestError) {
+	u, err := url.ParseRequestURI(path + query)
+	if err != nil {
+		return nil, badRequestf("cannot parse the path %q: %v", path, err)
+	}
+	out := *r
+	out.URL, out.RequestURI = u, path+query
+	return &out, nil
+}
+
+// destination returns the local address that the client connected to, with the
+// port replaced by o.Port if that is set. It returns the zero value if the
+// address is unknown.
+func (o *Options) destinationAddr(r *http.Request) netip.AddrPort {
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if !ok {
+		return netip.AddrPort{}
+	}
+	at, err := netip.ParseAddrPort(local.String())
+	if err != nil {
+		return netip.AddrPort{}
+	}
+	port := at.Port()
+	if o.Port != 0 {
+		port = o.Port
+	}
+	return netip.AddrPortFrom(at.Addr().Unmap(), port)
+}
+
+// setClientAddresses stores in into the address of the connection's peer and,
+// if that peer is a trusted proxy, the client address from x-forwarded-for.
+func (o *Options) setClientAddresses(r *http.Request, attributes *authz.Request) {
+	peer, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil {
+		// The address of a Unix socket peer stays unknown, so policies on
+		// addresses fail closed.
+		return
+	}
+	direct := peer.Addr().Unmap()
+	attributes.SourceIP, attributes.DirectRemoteIP = direct, direct
+	trusted := func(a netip.Addr) bool {
+		return slices.ContainsFunc(o.TrustedProxies, func(p netip.Prefix) bool {
+			return p.Contains(a.Unmap().WithZone(""))
+		})
+	}
+	client, err := guard.ClientAddress(direct, r.Header["X-Forwarded-For"], trusted)
+	if err != nil {
+		return
+	}
+	attributes.RemoteIP = client
+	if client != direct {
+		attributes.AlsoRemoteIP = direct
+	}
+}
+
+func (o *Options) clientIdentity(r *http.Request) (string, error) {
+	if o.Identity == nil {
+		return guard.VerifiedIdentity(r.TLS)
+	}
+	id, err := o.Identity(r)
+	if err != nil || id == "" {
+		return "", err
+	}
+	return id, guard.ValidateSPIFFEID(id)
+}
+
+// httpHeaders adapts an [http.Header], whose keys are in canonical form, to
+// [authz.Headers].
+type httpHeaders http.Header
+
+// Header implements [authz.Headers].
+func (h httpHeaders) Header(name string, i int) (string, bool) {
+	if lines := h[textproto.CanonicalMIMEHeaderKey(name)]; i < len(lines) {
+		return lines[i], true
+	}
+	return "", false
+}

@@ -1,0 +1,134 @@
+package httpauthz
+
+import (
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// pathInterpretations holds the paths that a handler might derive from one
+// request target.
+//
+// net/http provides the path in both escaped and decoded form. A handler may
+// clean it (path.Clean, http.ServeMux), treat "\" as a slash (file paths on
+// Windows), or put the decoded path in a URL for another server, which decodes
+// it again.
+type pathInterpretations struct {
+	// resolvedPaths lists the interpretations that refer to a different path
+	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
+	// them as well. They are in the mesh's normalized form.
+	resolvedPaths []string
+	// spellings lists every interpretation in every spelling that a policy
+	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
+	// denied.
+	spellings []string
+}
+
+// maxAmbiguousPathLength is the maximum length in bytes of a path that has more
+// than one interpretation, because each interpretation costs memory. nginx and
+// Apache accept request lines of up to 8 KiB.
+const maxAmbiguousPathLength = 8 << 10
+
+// interpretPath returns the interpretations of normal, a path that has been
+// normalized as in the mesh. It returns false if the path is ambiguous and too
+// long, or if one of its interpretations is not a valid path.
+func interpretPath(normalized string) (pathInterpretations, bool) {
+	var r pathInterpretations
+	if isUnambiguousPath(normalized) {
+		return r, true
+	}
+	if len(normalized) > maxAmbiguousPathLength {
+		return r, false
+	}
+	decoded := percentDecode(normalized)
+	asURL := decoded
+	if i := strings.IndexAny(decoded, "?#"); i >= 0 {
+		asURL = decoded[:i]
+	}
+	for _, text := range []string{decoded, percentDecode(asURL)} {
+		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
+		if !ok {
+			return r, false
+		}
+		if resolved != normalized && !slices.Contains(r.resolvedPaths, resolved) {
+			r.resolvedPaths = append(r.resolvedPaths, resolved)
+		}
+		for _, variant := range []string{text, percentDecode(resolved)} {
+			r.addSpellings(normalized, variant)
+			r.addSpellings(normalized, path.Clean("/"+variant))
+		}
+	}
+	return r, true
+}
+
+// literalEscaper escapes the characters of a decoded path that would otherwise
+// be read as URL syntax and that pathnorm does not escape itself.
+var decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
+
+// isUnambiguousPath reports whether every handler interprets p in the same way.
+// That is the case if p has only unreserved characters and single slashes, and
+// no trailing slash.
+func isUnambiguousPath(p string) bool {
+	for i := range len(p) {
+		if !isUnreserved(p[i]) && p[i] != '/' {
+			return false
+		}
+	}
+	return len(p) < 2 || p[len(p)-1] != '/' && !strings.Contains(p, "//")
+}
+
+func isUnreserved(c byte) bool {
+	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
+}
+
+// addSpellings adds the decoded path text to r.spellings, both as is and in the
+// escaped forms that applications produce. Code that escapes whole URLs leaves
+// reserved characters unescaped, and code that escapes single segments escapes
+// them too. A spelling that equals normal is skipped.
+func (r *pathInterpretations) addSpellings(normalized, text string) {
+	add := func(s string) {
+		if s != normalized && !slices.Contains(r.spellings, s) {
+			r.spellings = append(r.spellings, s)
+		}
+	}
+	add(text)
+	for _, kept := range []string{"", "!$&'()*+,;=:@", "!$&'()*+,;=:@[]"} {
+		add(percentEncode(text, kept, "0123456789ABCDEF"))
+		add(percentEncode(text, kept, "0123456789abcdef"))
+	}
+}
+
+func percentEncode(text, kept, hex string) string {
+	b := make([]byte, 0, len(text)+16)
+	for i := range len(text) {
+		if c := text[i]; isUnreserved(c) || c == '/' || strings.IndexByte(kept, c) >= 0 {
+			b = append(b, c)
+		} else {
+			b = append(b, '%', hex[c>>4], hex[c&15])
+		}
+	}
+	return string(b)
+}
+
+// percentDecode decodes p once, as net/http does. A "%" that does not start a
+// valid escape is left unchanged.
+func percentDecode(p string) string {
+	if text, err := url.PathUnescape(p); err == nil {
+		return text
+	}
+	var b strings.Builder
+	for i := 0; i < len(p); i++ {
+		if p[i] == '%' && i+2 < len(p) {
+			if c, err := url.PathUnescape(p[i : i+3]); err == nil {
+				b.WriteString(c)
+				i += 2
+				continue
+			}
+		}
+		b.WriteByte(p[i])
+	}
+	return b.String()
+}

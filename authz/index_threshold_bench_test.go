@@ -1,0 +1,72 @@
+package authz
+
+import (
+	"fmt"
+	"math"
+	"testing"
+)
+
+// BenchmarkCrossover compares linear evaluation with index lookups, for
+// policies and for the alternatives of an Or. In each case only the last member
+// matches. The results justify minIndexedPolicies, minIndexedAlternatives and
+// maxLinearGroupSize.
+func BenchmarkCrossover(b *testing.B) {
+	get := &Header{Name: ":method", Pattern: Exact("GET")}
+	for _, c := range []struct {
+		name string
+		leaf func(i int) Clause
+	}{
+		{"principals", func(i int) Clause {
+			return &FilterStateIs{PeerPrincipal, Exact(fmt.Sprint("spiffe://cluster.local/ns/shop/sa/client", i))}
+		}},
+		{"prefixes", func(i int) Clause { return &Path{Prefix(fmt.Sprintf("/service%d/", i))} }},
+		{"hosts", func(i int) Clause {
+			return &Header{Name: ":authority", Pattern: Exact(fmt.Sprintf("shop%d.example.com", i)).IgnoreCase()}
+		}},
+	} {
+		for _, n := range []int{2, 4, 6, 8, 12, 16} {
+			var policies []Policy
+			var or Or
+			for i := range n {
+				policies = append(policies, Policy{
+					fmt.Sprintf("p%02d", i), []Clause{And{get, c.leaf(i)}}, []Clause{Always{}},
+				})
+				or = append(or, c.leaf(i))
+			}
+			last := fmt.Sprint(n - 1)
+			r := &Request{
+				HTTP: true, Method: "GET", Path: "/service" + last + "/x", PathNormalized: true,
+				Authority:   "shop" + last + ".example.com",
+				FilterState: mapFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
+			}
+			for _, indexed := range []bool{false, true} {
+				least := math.MaxInt
+				if indexed {
+					least = 0
+				}
+				for kind, list := range map[string][]Policy{
+					"policies": policies, "parts": {{"p", []Clause{or}, []Clause{Always{}}}},
+				} {
+					s := newPolicySet(Allow, len(list))
+					for i := range list {
+						if err := s.addPolicy(Allow, certainMatch, &list[i]); err != nil {
+							b.Fatal(err)
+						}
+					}
+					if kind == "parts" {
+						s.buildIndex(math.MaxInt, least)
+					} else {
+						s.buildIndex(least, math.MaxInt)
+					}
+					b.Run(fmt.Sprintf("%s/%s/%d/indexed=%v", kind, c.name, n, indexed), func(b *testing.B) {
+						for b.Loop() {
+							if !s.Decide(r).Allowed {
+								b.Fatal("denied")
+							}
+						}
+					})
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package authz
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// An attribute identifies a property of a request that an index looks up, such
+// as the path or one header. Its values are the same for every policy.
+type indexedAttribute struct {
+	kind    attributeKind
+	name    string  // lowercase header name or filter state key
+	address Address // for attrAddress
+	// metadataClause is, for attrMetadata, a clause that locates the metadata
+	// value.
+	metadataClause *MetadataIs
+}
+
+type attributeKind uint8
+
+const (
+	attrPath attributeKind = iota
+	attrHeader
+	attrFilterState
+	attrNamespace      // segments after /ns/ in filter state
+	attrServiceAccount // segments after /sa/ in filter state
+	attrServerName
+	attrPeerName
+	attrMetadata
+	attrAddress
+	attrPort
+)
+
+// These markers precede the namespace and the service account in an Istio
+// SPIFFE identity, spiffe://<trust domain>/ns/<namespace>/sa/<service account>.
+const (
+	spiffeNamespaceMarker      = "/ns/"
+	spiffeServiceAccountMarker = "/sa/"
+)
+
+// maxAttributes limits the number of attributes that the indexes of a set look
+// up, and therefore the size of an attributeCache (4 KiB). The 64 most
+// frequently tested attributes are indexed, and policies that test only other
+// attributes are evaluated linearly. Istio has about a dozen built-in
+// attributes; the rest are headers and claims.
+const maxIndexedAttributes = 64
+
+// attributeValues holds the values of one attribute in one request. An
+// attribute can have many values, such as the lines of a header, the names in a
+// certificate or the elements of a claim.
+type attributeValues struct {
+	loaded      bool
+	cardinality valueCardinality
+	firstValue  string
+	allValues   []string // used for multipleValues
+}
+
+type valueCardinality uint8
+
+const (
+	noValue        valueCardinality = iota
+	singleValue                     // the value is in first
+	multipleValues                  // the values are in all
+	// repeatedHeaderValue marks a header with several lines that have not been
+	// collected yet. A certain match needs only the first line.
+	repeatedHeaderValue
+	// ambiguousValue marks a path that has several interpretations or is
+	// unknown, and therefore cannot be looked up.
+	ambiguousValue
+)
+
+// An attributeCache holds the attribute values of one request, so that each
+// attribute is fetched, and each identity parsed, only once. Caches are pooled.
+type attributeCache struct {
+	attributes  []indexedAttribute // the policy set's indexed attributes
+	values      [maxIndexedAttributes]attributeValues
+	valueBuffer []string // backs all multi-valued attributes
+}
+
+// maxPooledCapacity is the largest buffer capacity, in values or in bytes, with
+// which an attributeCache or a headerLineCache is returned to its pool. It
+// equals the usual size limit for request headers.
+const maxPooledBufferCapacity = 64 << 10
+
+// release clears the request's values and returns c to pool, unless its buffer
+// has grown too large.
+func (c *attributeCache) release(pool *sync.Pool) {
+	if cap(c.valueBuffer) > maxPooledBufferCapacity {
+		return
+	}
+	clear(c.values[:len(c.attributes)])
+	clear(c.valueBuffer)
+	c.valueBuffer = c.valueBuffer[:0]
+	pool.Put(c)
+}
+
+// valuesOf returns the values to look up for the attribute with index id under
+// match mode r. If a clause on the attribute matches, then at least one of the
+// returned values matches it. For a repeated header that must match certainly,
+// every line has to match, so the first line is sufficient.
+func (c *attributeCache) valuesOf(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
+	v := &c.values[id]
+	if !v.loaded {
+		v.loaded = true
+		c.loadAttribute(e, &c.attributes[id], v)
+	}
+	if v.cardinality == repeatedHeaderValue && r == possibleMatch {
+		c.collectHeaderLines(v, e, c.attributes[id].name)
+	}
+	return v
+}
+
+func (v *attributeValues) setSingleValue(s string, ok bool) {
+	if ok {
+		v.cardinality, v.firstValue = singleValue, s
+	}
+}
+
+func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute, v *attributeValues) {
+	switch a.kind {
+	case attrPath:
+		if path := e.requestPath(); path.state == pathUnambiguous {
+			v.setSingleValue(path.path, true)
+		} else if path.state != pathAbsent {
+			v.cardinality = ambiguousValue
+		}
+	case attrHeader:
+		if a.name == ":path" && e.requestPath().state != pathUnambiguous && e.path.state != pathAbsent {
+			v.cardinality = ambiguousValue
+			return
+		}
+		v.setSingleValue(e.headerLine(a.name, 0))
+		if _, more := e.headerLine(a.name, 1); more {
+			v.cardinality = repeatedHeaderValue
+		}
+	case attrFilterState:
+		v.setSingleValue(e.filterState(a.name))
+	case attrNamespace:
+		if s, ok := e.filterState(a.name); ok {
+			c.collectSegmentsAfterMarker(v, s, spiffeNamespaceMarker)
+		}
+	case attrServiceAccount:
+		if s, ok := e.filterState(a.name); ok {
+			c.collectSegmentsAfterMarker(v, s, spiffeServiceAccountMarker)
+		}
+	case attrServerName:
+		v.setSingleValue(e.request.ServerName, true)
+	case attrPeerName:
+		if peer := e.request.Peer; peer != nil {
+			c.collectPeerNames(v, peer)
+		}
+	case attrMetadata:
+		switch kind := e.metadataValue(a.metadataClause).GetKind().(type) {
+		case *structpb.Value_StringValue:
+			v.setSingleValue(kind.StringValue, true)
+		case *structpb.Value_ListValue:
+			c.collectListStrings(v, kind.ListValue)
+		}
+	}
+}
+
+// finishValues assigns to v the values collected in c.valueBuffer starting at
+// index from. It removes duplicates, so that a header line that is repeated a
+// thousand times is looked up once.
+func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
+	all := c.valueBuffer[start:]
+	slices.Sort(all)
+	v.allValues, v.cardinality = slices.Compact(all), multipleValues
+}
+
+// collectHeaderLines stores in v each line of the named header and the
+// comma-joined lines. These are the values that a possible match tests.
+func (c *attributeCache) collectHeaderLines(v *attributeValues, e *requestEvaluation, name string) {
+	start := len(c.valueBuffer)
+	lines, joined := e.repeatedHeaderLines(name)
+	c.valueBuffer = append(append(c.valueBuffer, lines...), joined)
+	c.storeCollectedValues(v, start)
+}
+
+// collectSegments stores in v the path segments of s that follow marker, such
+// as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity issued by
+// Istio has one such segment. For any other input, all occurrences are found,
+// including overlapping ones.
+func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marker string) {
+	at := strings.Index(s, marker)
+	if at < 0 {
+		return
+	}
+	segment, rest := segmentAfter(s[at:], marker)
+	if at = strings.Index(rest, marker); at < 0 {
+		v.setSingleValue(segment, true)
+		return
+	}
+	start := len(c.valueBuffer)
+	for c.valueBuffer = append(c.valueBuffer, segment); at >= 0; at = strings.Index(rest, marker) {
+		segment, rest = segmentAfter(rest[at:], marker)
+		c.valueBuffer = append(c.valueBuffer, segment)
+	}
+	c.storeCollectedValues(v, start)
+}
+
+// segmentAfter returns the path segment that follows marker, which must be a
+// prefix of s. The returned rest starts at the marker's trailing slash, because
+// another marker may start there.
+func segmentAfter(s, marker string) (segment, rest string) {
+	rest = s[len(marker)-1:]
+	segment, _, _ = strings.Cut(rest[1:], "/")
+	return segment, rest
+}
+
+func (c *attributeCache) collectPeerNames(v *attributeValues, p *Peer) {
+	start := len(c.valueBuffer)
+	c.valueBuffer = append(c.valueBuffer, p.URISANs...)
+	c.valueBuffer = append(c.valueBuffer, p.DNSSANs...)
+	c.valueBuffer = append(c.valueBuffer, p.Subject)
+	c.storeCollectedValues(v, start)
+}
+
+func (c *attributeCache) collectListStrings(v *attributeValues, list *structpb.ListValue) {
+	start := len(c.valueBuffer)
+	for _, element := range list.GetValues() {
+		if text, ok := element.GetKind().(*structpb.Value_StringValue); ok {
+			c.valueBuffer = append(c.valueBuffer, text.StringValue)
+		}
+	}
+	c.storeCollectedValues(v, start)
+}

@@ -1,0 +1,192 @@
+package istio
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	httpextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	networkextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
+)
+
+// These names link an ext_authz filter to the preceding RBAC filter. The RBAC
+// filter writes the key of the matching policy to dynamic metadata, and
+// ext_authz calls its provider only if that key starts with the provider's
+// prefix.
+const (
+	customPolicyPrefix      = "istio-ext-authz"
+	customStatPrefix        = "istio_ext_authz_"
+	customMetadataKey       = customStatPrefix + "shadow_effective_policy_id"
+	unusableProviderSuffix  = "-deny-due-to-bad-CUSTOM-action"
+	httpRBACFilter          = "envoy.filters.http.rbac"
+	tcpRBACFilter           = "envoy.filters.network.rbac"
+	httpExtAuthzFilter      = "envoy.filters.http.ext_authz"
+	networkExtAuthzFilter   = "envoy.filters.network.ext_authz"
+	multipleProvidersEnvVar = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
+)
+
+// Custom is the configuration generated for the CUSTOM policies of one
+// extension provider. It consists of shadow rules, which are evaluated but not
+// enforced, and an ext_authz filter that calls the provider for the requests
+// that match them.
+//
+// Two quirks of istiod are reproduced. If the provider is unusable, there is no
+// ext_authz filter, and the rules of its policies are enforced as DENY rules.
+// Since 1.30, dry-run CUSTOM policies are also enforced as DENY rules; earlier
+// releases ignore them. Rules.Notes lists the affected policies.
+type Custom struct {
+	Pair
+	// Provider is the name of the extension provider.
+	Provider string
+	// Bad is the reason why the provider is unusable, or empty if it is usable.
+	Bad string
+	// HTTP and Network are the ext_authz configurations that call the provider
+	// on HTTP and TCP filter chains, respectively. Both are nil if the provider
+	// is unusable.
+	HTTP    *httpextauthzv3.ExtAuthz
+	Network *networkextauthzv3.ExtAuthz
+}
+
+// addCustom translates policies, the CUSTOM policies that apply to t, and
+// appends the result to r.Custom.
+func (r *Rules) addCustom(policies []*Policy, t *Target) error {
+	groups := map[string]*customPolicyGroup{}
+	for _, p := range policies {
+		// Before 1.30, all policies form one group, which supports only one
+		// provider.
+		name, key, prefix := p.Spec.GetProvider().GetName(), "", customPolicyPrefix+"-"
+		if t.Version.groupsCustomByProvider() {
+			key = name
+			if name != "" {
+				prefix += name + "-"
+			}
+		}
+		g := groups[key]
+		if g == nil {
+			g = &customPolicyGroup{}
+			groups[key] = g
+		}
+		g.providers = insertSorted(g.providers, name)
+		dry := r.isDryRun(p)
+		if dry && t.Version.groupsCustomByProvider() {
+			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
+		} else if dry {
+			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
+				"provider nor logged")
+		}
+		if err := r.translatePolicy(p, t, g.rules.ensureRuleSet(dry, rbacv3.RBAC_DENY), prefix); err != nil {
+			return p.wrapError(err)
+		}
+	}
+	providers := resolveProviders(t)
+	names := slices.Sorted(maps.Keys(groups))
+	for _, key := range names {
+		if c := groups[key].buildFilters(providers, names, t); c != nil {
+			r.Custom = append(r.Custom, *c)
+		}
+	}
+	for _, p := range policies {
+		r.noteUnusableProvider(p, t)
+	}
+	return nil
+}
+
+// A customGroup holds the CUSTOM policies that share one ext_authz filter. Its
+// rules are split into enforced and dry-run rules as the policies specify,
+// before istiod's quirks are applied.
+type customPolicyGroup struct {
+	providers []string // sorted
+	rules     Pair
+}
+
+func insertSorted(sorted []string, s string) []string {
+	i, found := slices.BinarySearch(sorted, s)
+	if found {
+		return sorted
+	}
+	return slices.Insert(sorted, i, s)
+}
+
+// buildFilters returns the filter configuration for g. The argument groups
+// lists the names of all groups of the target. It returns nil if istiod
+// generates no filter, which is the case for an HTTP provider on a TCP port.
+func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
+	c := &Custom{Provider: g.providers[0]}
+	p := providers[c.Provider]
+	switch {
+	case len(g.providers) > 1:
+		c.Provider = ""
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
+			"supports only one", strings.Join(g.providers, ", "), t.Version)
+	case len(groups) > 1 && !t.MultipleProviders:
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
+			strings.Join(groups, ", "), multipleProvidersEnvVar)
+	case p == nil:
+		c.Bad = fmt.Sprintf("external authorization provider %q is not defined in meshConfig.extensionProviders",
+			c.Provider)
+	case p.err != nil:
+		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
+	}
+	if c.Bad != "" {
+		c.Enforced = denyRulesForBadProvider(g.rules.Enforced)
+		return c
+	}
+	prefix := customPolicyPrefix
+	c.Shadow = g.rules.Enforced
+	if t.Version.groupsCustomByProvider() {
+		prefix += "-" + c.Provider
+		if c.Shadow == nil {
+			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
+		}
+		if len(g.rules.Shadow.GetPolicies()) > 0 {
+			c.Enforced = g.rules.Shadow
+		}
+	}
+	if !t.TCP {
+		c.HTTP = p.httpFilterConfig(prefix)
+		return c
+	}
+	if c.Network = p.networkFilterConfig(prefix); c.Network == nil {
+		return nil
+	}
+	return c
+}
+
+// noteUnusableProvider records a note or a skip reason for the CUSTOM policy p
+// if its provider is not called.
+func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
+	name := p.Spec.GetProvider().GetName()
+	for i := range r.Custom {
+		c := &r.Custom[i]
+		if c.Bad != "" && (c.Provider == name || !t.Version.groupsCustomByProvider()) {
+			r.addNote(p, "all requests that match its rules are denied: "+c.Bad)
+			return
+		}
+		if c.Provider == name {
+			return
+		}
+	}
+	// Only an HTTP provider on a TCP port has no entry in r.Custom.
+	r.addSkipped(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
+}
+
+// denyRulesForBadProvider returns DENY rules that match the same requests as
+// rules. Each policy name gets istiod's suffix for an unusable provider.
+func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
+	out := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
+	for key, p := range rules.GetPolicies() {
+		out.Policies[key+unusableProviderSuffix] = p
+	}
+	return out
+}
+
+// extAuthzCondition returns the metadata matcher that enables an ext_authz
+// filter. It matches if the named RBAC filter matched a policy whose key starts
+// with policyPrefix.
+func extAuthzEnableMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {
+	return metadataMatcher(filter, []string{customMetadataKey}, stringValueMatcher(prefixMatcher(policyPrefix)))
+}

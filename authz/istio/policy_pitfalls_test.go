@@ -1,0 +1,350 @@
+package istio
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The fixtures in testdata/enforce show each trap and its message. The tests in
+// this file verify the exact conditions under which a trap is reported.
+
+const (
+	cartTargetRefs = `targetRefs: [{kind: Service, name: cart}]`
+	cartSelector   = `selector: {matchLabels: {app: cart}}`
+
+	rulesFromWaypoint = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
+	rulesFromWeb      = `rules: [{from: [{source: {namespaces: [web]}}]}]`
+)
+
+// newShopMesh returns a mesh with the named services behind one waypoint. Each
+// service has an HTTP port and one ambient workload.
+func newShopMesh(services ...string) *Mesh {
+	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "waypoint"}}}
+	for _, name := range services {
+		m.Services = append(m.Services, Service{
+			Object:   Object{Kind: "Service", Namespace: "shop", Name: name},
+			Selector: map[string]string{"app": name}, Ports: []Port{{80, true}},
+			Waypoint: &Object{Namespace: "shop", Name: "waypoint"},
+		})
+		m.Workloads = append(m.Workloads, Workload{
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": name, "team": "shop"}, Mode: Ambient,
+		})
+	}
+	return m
+}
+
+// queryEnforcement returns the Enforcement for p in m. It runs the query twice
+// and fails the test if cached state changes the result.
+func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
+	t.Helper()
+	query := m.Enforcements()
+	first := query(&p)
+	if again := query(&p); !reflect.DeepEqual(first, again) {
+		t.Errorf("at first:\n%sthen:\n%s", formatEnforcement(first), formatEnforcement(again))
+	}
+	return first
+}
+
+// formatTraps returns the traps of e as a space-separated list, each as id or
+// id@field.
+func formatPitfalls(e Enforcement) string {
+	var all []string
+	for _, t := range e.Traps {
+		all = append(all, strings.TrimSuffix(t.ID+"@"+t.Field, "@"))
+	}
+	return strings.Join(all, " ")
+}
+
+func TestEnforcerKinds(t *testing.T) {
+	m := newShopMesh("cart", "db")
+	m.Services[1].Ports = []Port{{3306, false}}
+	m.Gateways = append(m.Gateways, Gateway{Namespace: "shop", Name: "ingress", Class: "istio"})
+	m.Workloads = append(m.Workloads,
+		Workload{
+			Namespace: "shop", Name: "ingress-pods",
+			Labels: map[string]string{"app": "ingress", gatewayNameLabel: "ingress"},
+		},
+		Workload{
+			Namespace: "shop", Name: "classic", Labels: map[string]string{"app": "classic"},
+			Mode: HasSidecar, Gateway: true,
+		},
+		Workload{Namespace: "shop", Name: "old", Labels: map[string]string{"app": "old"}, Mode: HasSidecar},
+	)
+	for fields, want := range map[string]string{
+		`targetRefs: [{kind: Service, name: cart}, {kind: Service, name: cart}]`: "waypoint: Gateway shop/waypoint " +
+			"guards Service shop/cart, HTTP",
+		`targetRefs: [{kind: Service, name: db}]`: "waypoint: Gateway shop/waypoint " +
+			"guards Service shop/db, connections only",
+		`selector: {matchLabels: {app: ingress}}`: "gateway: Gateway shop/ingress " +
+			"guards Gateway shop/ingress, HTTP",
+		`selector: {matchLabels: {app: classic}}`: "gateway: Workload shop/classic " +
+			"guards Workload shop/classic, HTTP",
+		`selector: {matchLabels: {app: old}}, action: AUDIT`: "sidecar: Workload shop/old guards Workload shop/old, HTTP",
+	} {
+		e := queryEnforcement(t, m, parsePolicy(t, "shop", fields))
+		if got := formatEnforcement(e); got != want+"\n" {
+			t.Errorf("%s:\n%swant %s", fields, got, want)
+		}
+		if e.Policy != (Object{"security.istio.io", "AuthorizationPolicy", "shop", "p"}) {
+			t.Errorf("the answer is about %#v", e.Policy)
+		}
+	}
+}
+
+func TestTargetRefsPolicyTraps(t *testing.T) {
+	const custom = `, action: CUSTOM, provider: {name: opa}`
+	for _, c := range []struct {
+		version Version
+		policy  Policy
+		want    string
+	}{
+		// A dry run is enforced only for action CUSTOM, only since 1.30, and
+		// only if there is a waypoint.
+		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), "dry-run-enforced"},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+custom), ""},
+		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs)), ""},
+		{V127, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), ""},
+		{Newest, asDryRun(parsePolicy(t, "shop", helloworldTargetRefs+custom)), "target-missing@targetRefs[0].name"},
+
+		// There is no trap, because all ports are HTTP.
+		{
+			Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`),
+			"",
+		},
+
+		// The principal format is checked in every field that holds principals,
+		// and in no other field.
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`),
+			"spiffe-prefix@rules[0].from[0].source.notPrincipals",
+		},
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{when: [{key: source.principal, notValues: ["spiffe://a"]}]}]`),
+			"spiffe-prefix@rules[0].when[0]",
+		},
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{when: [{key: destination.ip, values: [10.0.0.1]}]}]`), "",
+		},
+	} {
+		m := newShopMesh("cart")
+		m.Version = c.version
+		if got := formatPitfalls(queryEnforcement(t, m, c.policy)); got != c.want {
+			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
+		}
+	}
+}
+
+// TestIngressGatewayTrap verifies that a namespace-wide ALLOW policy with rules
+// on the client is reported, once, for locking out the clients of the
+// namespace's ingress gateway.
+func TestIngressGatewayTrap(t *testing.T) {
+	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
+	for fields, want := range map[string]string{
+		`rules: [{}, {when: [{key: source.namespace, values: [a]}]}, {from: [{source: {namespaces: [b]}}]}]`: "gateways-too@rules[1].when[0]",
+		`rules: [{when: [{key: destination.port, values: ["80"]}]}]`:                                         "",
+		`action: DENY, ` + rulesFromWeb: "",
+	} {
+		if got := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", fields))); got != want {
+			t.Errorf("%s: %q, want %q", fields, got, want)
+		}
+	}
+}
+
+// TestWorkloadWaypointTraps verifies that traffic addressed to a workload is
+// considered to pass through the workload's waypoint only if that waypoint
+// handles workload traffic.
+func TestWorkloadWaypointTraps(t *testing.T) {
+	const unused, behind = "waypoint-unused", "selector-behind-waypoint"
+	for _, c := range []struct {
+		class, takes, named  string
+		mode                 Mode
+		attached, bySelector string // expected traps for the two policies
+	}{
+		{"", "workload", "waypoint", Ambient, "", "waypoint-denied@rules " + behind},
+		{"", "all", "waypoint", Ambient, "", "waypoint-denied@rules " + behind},
+		{"", "all", "waypoint", HasSidecar, "", behind},
+		{"", "all", "other", Ambient, unused, ""},
+		{"", "service", "waypoint", Ambient, unused, ""},
+		{"istio", "all", "waypoint", Ambient, "", ""},
+	} {
+		m := newShopMesh("cart")
+		m.Services = nil
+		m.Gateways[0].Class, m.Gateways[0].For = c.class, c.takes
+		m.Workloads[0].Mode, m.Workloads[0].Waypoint = c.mode, &Object{Namespace: "shop", Name: c.named}
+		attached := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs)))
+		bySelector := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", cartSelector+", "+rulesFromWeb)))
+		if attached != c.attached || bySelector != c.bySelector {
+			t.Errorf("%+v: %q and %q", c, attached, bySelector)
+		}
+	}
+}
+
+// TestWaypointBypassTrap verifies that a waypoint is reported as bypassable
+// unless ALLOW policies are enforced at the pods and none of their rules allows
+// every client.
+func TestWaypointBypassTrap(t *testing.T) {
+	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
+	closes := in("shop", cartSelector+", "+rulesFromWaypoint)
+	for name, c := range map[string]struct {
+		mode     Mode
+		policies []Policy
+		open     bool
+	}{
+		"no policy":                {Ambient, []Policy{}, true},
+		"no policy, and a sidecar": {HasSidecar, []Policy{}, true},
+		"pods outside of the mesh": {NotInMesh, []Policy{}, false},
+		"by selector":              {Ambient, []Policy{closes}, false},
+		"by a condition": {
+			Ambient, []Policy{in("shop", `rules: [{when: [{key: source.namespace, values: [shop]}]}]`)}, false,
+		},
+		"for the namespace":     {Ambient, []Policy{in("shop", rulesFromWaypoint)}, false},
+		"for the mesh":          {Ambient, []Policy{in("istio-system", rulesFromWaypoint)}, false},
+		"for another namespace": {Ambient, []Policy{in("web", rulesFromWaypoint)}, true},
+		"for other pods": {
+			Ambient, []Policy{in("shop", `selector: {matchLabels: {app: cart, team: web}}`)}, true,
+		},
+		"for the waypoint":      {Ambient, []Policy{in("shop", cartTargetRefs+", "+rulesFromWaypoint)}, true},
+		"a denial":              {Ambient, []Policy{in("shop", "action: DENY, "+rulesFromWeb)}, true},
+		"a dry run":             {Ambient, []Policy{asDryRun(closes)}, true},
+		"and one for everybody": {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
+		"GET for all at a sidecar": {
+			HasSidecar, []Policy{in("shop", `rules: [{to: [{operation: {methods: [GET]}}]}]`)}, true,
+		},
+		"tokens at a sidecar": {
+			HasSidecar, []Policy{in("shop", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)}, false,
+		},
+		"a rule that needs HTTP": {
+			Ambient, []Policy{in("shop", `rules: [{to: [{operation: {ports: ["80"], methods: [GET]}}]}]`)}, false,
+		},
+	} {
+		m := newShopMesh("cart")
+		m.Workloads[0].Mode, m.Policies = c.mode, c.policies
+		want := ""
+		if c.open {
+			want = "around-waypoint"
+		}
+		for _, target := range []string{cartTargetRefs, waypointTargetRefs} {
+			if got := formatPitfalls(queryEnforcement(t, m, in("shop", target))); got != want {
+				t.Errorf("%s, %s: %q, want %q", name, target, got, want)
+			}
+		}
+	}
+}
+
+// TestZtunnelSeesWaypointAsClient verifies the traps that result from ztunnel
+// seeing the waypoint as the client. They apply only to the rules that istiod
+// sends to ztunnel.
+func TestZtunnelSeesWaypointAsClient(t *testing.T) {
+	const (
+		behind   = "selector-behind-waypoint"
+		withHTTP = `to: [{operation: {ports: ["80"], methods: [GET]}}]`
+		l7       = "l7-at-ztunnel@rules[0].to[0].operation.methods "
+		hidden   = "sees-waypoint-identity@rules[0].from[0].source.namespaces "
+	)
+	cart := func(fields string) Policy { return parsePolicy(t, "shop", cartSelector+", "+fields) }
+	for _, c := range []struct {
+		version Version
+		mode    Mode
+		policy  Policy
+		want    string
+	}{
+		{Newest, Ambient, cart(`rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]`), behind},
+		{
+			Newest, Ambient, cart(`rules: [{from: [{source: {namespaces: [shop]}}], ` + withHTTP + `}]`),
+			l7 + "waypoint-denied@rules " + behind,
+		},
+		{
+			Newest, Ambient, cart(`action: DENY, rules: [{from: [{source: {namespaces: [web]}}], ` + withHTTP + `}]`),
+			l7 + hidden + behind,
+		},
+		{Newest, HasSidecar, cart("action: DENY, " + rulesFromWeb), behind},
+		{Newest, Ambient, cart("action: AUDIT, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
+		{Newest, Ambient, cart("action: CUSTOM, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
+		{Newest, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-at-ztunnel " + behind},
+		{V124, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-enforced " + hidden + behind},
+	} {
+		m := newShopMesh("cart")
+		m.Version, m.Workloads[0].Mode = c.version, c.mode
+		if got := formatPitfalls(queryEnforcement(t, m, c.policy)); got != c.want {
+			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
+		}
+	}
+}
+
+// TestWaypointAllowedByAnotherPolicy verifies that an ALLOW policy for other
+// clients is not reported for denying the waypoint if, for each selected pod,
+// another policy allows the waypoint.
+func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
+	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint),
+		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
+	for name, c := range map[string]struct {
+		policies []Policy
+		denied   bool
+	}{
+		"for each":          {[]Policy{cart, db}, false},
+		"for one":           {[]Policy{cart}, true},
+		"for the namespace": {[]Policy{parsePolicy(t, "shop", rulesFromWaypoint)}, false},
+		"for the mesh":      {[]Policy{parsePolicy(t, "istio-system", rulesFromWaypoint)}, false},
+		"for other clients": {[]Policy{parsePolicy(t, "shop", rulesFromWeb)}, true},
+		"a denial":          {[]Policy{parsePolicy(t, "shop", "action: DENY, "+rulesFromWaypoint)}, true},
+	} {
+		m := newShopMesh("cart", "db")
+		m.Policies = c.policies
+		got := formatPitfalls(queryEnforcement(t, m,
+			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+rulesFromWeb)))
+		if strings.Contains(got, "waypoint-denied") != c.denied {
+			t.Errorf("%s: %q", name, got)
+		}
+	}
+}
+
+// TestTrapTextAbbreviatesServiceList verifies that a message names at most four
+// services, in mesh order, and gives the number of the remaining ones.
+func TestTrapTextAbbreviatesServiceList(t *testing.T) {
+	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
+	backwards := newShopMesh("a", "b", "c", "d")
+	slices.Reverse(backwards.Workloads)
+	// A policy without a selector affects every service in its namespace,
+	// whether or not the service has pods.
+	wide := newShopMesh("a", "b", "c", "d", "e", "f", "g")
+	wide.Services[6].Namespace, wide.Workloads = "web", wide.Workloads[:1]
+	for _, c := range []struct {
+		mesh         *Mesh
+		fields, want string
+	}{
+		{backwards, `selector: {matchLabels: {team: shop}}, rules: [{}]`, four + "goes through"},
+		{wide, `rules: [{}]`, four + "and 2 more goes through"},
+	} {
+		if e := queryEnforcement(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 ||
+			!strings.HasPrefix(e.Traps[0].Text, c.want) {
+			t.Errorf("%s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
+		}
+	}
+}
+
+// TestTrapsLimitedToFourServices verifies that each kind of trap is reported
+// only for the first four affected services behind a waypoint.
+func TestTrapsLimitedToFourServices(t *testing.T) {
+	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
+	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+rulesFromWaypoint)}
+	for i := 1; i < len(m.Services); i++ {
+		m.Services[i].Ports = []Port{{3306, false}}
+	}
+	e := queryEnforcement(t, m,
+		parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
+	if len(e.Traps) != 8 {
+		t.Fatal(formatEnforcement(e))
+	}
+	for i, trap := range e.Traps {
+		id, service := []string{"l7-on-tcp-port", "around-waypoint"}[i/4], fmt.Sprint("Service shop/s", i%4+1)
+		if trap.ID != id || !strings.Contains(trap.Text, service) {
+			t.Errorf("%s: %s, want %s of %s", trap.ID, trap.Text, id, service)
+		}
+	}
+}

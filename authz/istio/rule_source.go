@@ -1,0 +1,305 @@
+package istio
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// peerPrincipalKey is the filter state key under which a waypoint stores the
+// client's SPIFFE identity. Filter state is needed because the certificate is
+// presented on the outer connection, while policies are evaluated inside the
+// tunnel.
+const peerPrincipalKey = "io.istio.peer_principal"
+
+const (
+	spiffePrefix  = "spiffe://"
+	jwtFilterName = "envoy.filters.http.jwt_authn"
+	jwtPayloadKey = "payload"
+)
+
+// sourceFields returns the fields of s, the source of a "from" entry, in the
+// order in which istiod generates them.
+func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
+	return []ruleField[*rbacv3.Principal]{
+		{
+			fieldPath: path + ".principals", values: t.expandPrincipalAliases(s.GetPrincipals()),
+			notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), buildValueMatcher: t.identityPrincipal,
+		},
+		{
+			fieldPath: path + ".requestPrincipals", values: s.GetRequestPrincipals(), notValues: s.GetNotRequestPrincipals(),
+			httpOnly: true, buildListMatcher: jwtPrincipal,
+		},
+		{
+			fieldPath: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(),
+			buildValueMatcher: t.serviceAccountPrincipal,
+		},
+		{
+			fieldPath: path + ".trustDomains", values: t.expandTrustDomains(s.GetTrustDomains()),
+			notValues: t.expandTrustDomains(s.GetNotTrustDomains()), buildValueMatcher: t.trustDomainPrincipal,
+		},
+		{
+			fieldPath: path + ".namespaces", values: s.GetNamespaces(), notValues: s.GetNotNamespaces(),
+			buildValueMatcher: t.namespacePrincipal,
+		},
+		{
+			fieldPath: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(),
+			buildValueMatcher: remoteIPPrincipal,
+		},
+		t.sourceIPField(ruleField[*rbacv3.Principal]{
+			fieldPath: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks(),
+		}),
+	}
+}
+
+// principalCondition translates c, a condition on an attribute of the client.
+// It returns false if istiod does not recognize the attribute.
+func (t *ruleTranslator) translatePrincipalCondition(
+	path string, c *securityv1beta1.Condition,
+) (f ruleField[*rbacv3.Principal], ok bool) {
+	f = ruleField[*rbacv3.Principal]{fieldPath: path, values: c.GetValues(), notValues: c.GetNotValues()}
+	switch key := c.GetKey(); {
+	case key == "source.ip":
+		f = t.sourceIPField(f)
+	case key == "remote.ip":
+		f.buildValueMatcher = remoteIPPrincipal
+	case key == "source.namespace":
+		f.buildValueMatcher = t.namespacePrincipal
+	case key == "source.serviceAccount" && t.target.Version.supportsServiceAccounts():
+		f.buildValueMatcher = t.serviceAccountPrincipal
+	case key == "source.trustDomain" && t.target.Version.supportsTrustDomains():
+		f.buildValueMatcher, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values),
+			t.expandTrustDomains(f.notValues)
+	case key == "source.principal":
+		f.buildValueMatcher, f.values, f.notValues = t.identityPrincipal, t.expandPrincipalAliases(f.values),
+			t.expandPrincipalAliases(f.notValues)
+	case key == "request.auth.principal":
+		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
+	case key == "request.auth.audiences":
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(fixedClaimPath("aud"))
+	case key == "request.auth.presenter":
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(fixedClaimPath("azp"))
+	case strings.HasPrefix(key, "request.headers"):
+		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
+	case strings.HasPrefix(key, "request.auth.claims"):
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalFunc(func() ([]string, error) {
+			return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims"))
+		})
+	default:
+		return f, false
+	}
+	return f, true
+}
+
+// headerPrincipalFunc returns a function that builds a principal for one value
+// of a request header. The argument is the header name in square brackets.
+func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
+	return func(v string) (*rbacv3.Principal, error) {
+		name, err := parseBracketedName(bracketed)
+		if err != nil {
+			return nil, err
+		}
+		m := headerMatcher(name, v)
+		switch strings.ToLower(name) {
+		case "host", ":authority": // Envoy treats these as the same header
+			if t.target.Version.ignoresHostCase() {
+				m = withIgnoreCase(m)
+			}
+		case ":method":
+			if t.target.Version.ignoresMethodCase() {
+				m = withIgnoreCase(m)
+			}
+		}
+		return &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: m}}, nil
+	}
+}
+
+// claimPrincipalFunc returns a function that builds a principal for the JWT
+// claim at the given path. The claim may be a string or a list of strings.
+func claimPrincipalFunc(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
+	return func(values []string) (*rbacv3.Principal, error) {
+		names, err := path()
+		if err != nil {
+			return nil, err
+		}
+		return metadataPrincipal(append([]string{jwtPayloadKey}, names...), claimValueMatcher(values)), nil
+	}
+}
+
+func fixedClaimPath(names ...string) func() ([]string, error) {
+	return func() ([]string, error) { return names, nil }
+}
+
+// parseBracketedName returns the name in a string of the form "[name]". Inner
+// brackets are part of the name.
+func parseBracketedName(s string) (string, error) {
+	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
+		return "", fmt.Errorf("%q must be a name in square brackets", s)
+	}
+	return strings.TrimPrefix(strings.TrimSuffix(s, "]"), "["), nil
+}
+
+// parseClaimPath parses the path of a nested claim, such as "[a][b]". Any
+// string that does not have this form is parsed as a single bracketed name.
+func parseClaimPath(s string) ([]string, error) {
+	var out []string
+	for rest := s; rest != ""; {
+		end := strings.IndexByte(rest, ']')
+		if rest[0] != '[' || end < 0 || strings.Contains(rest[1:end], "[") {
+			name, err := parseBracketedName(s)
+			return []string{name}, err
+		}
+		out, rest = append(out, rest[1:end]), rest[end+1:]
+	}
+	return out, nil
+}
+
+func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error) {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+		Key: peerPrincipalKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: m},
+	}}}, nil
+}
+
+// regexLiteral returns v as a literal for use in a regular expression, escaping
+// it if quoted is true. Older istiod releases do not escape such values, so "."
+// and "|" act as operators (CVE-2026-39350). For those releases, regexLiteral
+// returns v unchanged too, and adds a note that recommends the releases listed
+// in since.
+func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) string {
+	q := regexp.QuoteMeta(v)
+	if q == v || quoted {
+		return q
+	}
+	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
+		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
+		t.target.Version, v, since)
+	if !slices.Contains(t.notes, note) {
+		t.notes = append(t.notes, note)
+	}
+	return v
+}
+
+// identityPrincipal returns a principal that matches the identity v, which is
+// written without spiffe://. A suffix wildcard becomes a regular expression,
+// because the scheme has to precede it.
+func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) {
+	switch {
+	case v == "*":
+		return peerIdentityPrincipal(regexMatcher(".+"))
+	case strings.HasPrefix(v, "*"):
+		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
+			t.regexLiteral(v[1:], t.target.Version.escapesAllNames(), nameEscapingReleases)))
+	case strings.HasSuffix(v, "*"):
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
+	}
+	return peerIdentityPrincipal(exactMatcher(spiffePrefix + v))
+}
+
+func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
+	parts := strings.Split(v, "*")
+	for i := range parts {
+		parts[i] = t.regexLiteral(parts[i], t.target.Version.escapesAllNames(), nameEscapingReleases)
+	}
+	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
+}
+
+// serviceAccountPrincipal returns a principal that matches the service account
+// v. The value is either "namespace/name", or "name" for an account in the
+// policy's own namespace.
+func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, error) {
+	if !t.target.Version.supportsServiceAccounts() {
+		return nil, unsupportedFieldErrorf("not supported by istiod %s; requires 1.25 or later", t.target.Version)
+	}
+	ns, sa, ok := strings.Cut(v, "/")
+	if !ok {
+		ns, sa = t.namespace, v
+	}
+	ns = t.regexLiteral(ns, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
+	sa = t.regexLiteral(sa, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
+	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
+}
+
+func (t *ruleTranslator) trustDomainPrincipal(v string) (*rbacv3.Principal, error) {
+	if !t.target.Version.supportsTrustDomains() {
+		return nil, unsupportedFieldErrorf("not supported by istiod %s; requires 1.30.2 or later", t.target.Version)
+	}
+	if v == "*" {
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix))
+	}
+	before, after, ok := strings.Cut(v, "*")
+	if !ok {
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v + "/"))
+	}
+	return peerIdentityPrincipal(regexMatcher(spiffePrefix + regexp.QuoteMeta(before) + "[^/]*" +
+		regexp.QuoteMeta(after) + "/.*"))
+}
+
+func remoteIPPrincipal(v string) (*rbacv3.Principal, error) {
+	c, err := parseCIDR(v)
+	if err != nil {
+		return nil, err
+	}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_RemoteIp{RemoteIp: c}}, nil
+}
+
+// jwtPrincipal returns a principal that matches a JWT against any of values,
+// which have the form "issuer/subject". A value is split at its last slash,
+// because the issuer may be a URL.
+func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
+	anything := regexMatcher(".+")
+	var out []*rbacv3.Principal
+	for _, v := range values {
+		issuer, subject := v, ""
+		i := strings.LastIndexByte(v, '/')
+		if i >= 0 {
+			issuer, subject = v[:i], v[i+1:]
+		}
+		iss, sub := exactMatcher(issuer), exactMatcher(subject)
+		switch {
+		case v == "*":
+			iss, sub = anything, anything
+		case strings.HasPrefix(v, "*") && i < 0:
+			iss, sub = anything, suffixMatcher(v[1:])
+		case issuer == "*":
+			iss = anything
+		case strings.HasPrefix(v, "*"):
+			iss = suffixMatcher(issuer[1:])
+		case strings.HasSuffix(v, "*") && i < 0:
+			iss, sub = prefixMatcher(strings.TrimSuffix(v, "*")), anything
+		case subject == "*":
+			sub = anything
+		case strings.HasSuffix(v, "*"):
+			sub = prefixMatcher(strings.TrimSuffix(subject, "*"))
+		}
+		out = append(out, &rbacv3.Principal{
+			Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{
+				metadataPrincipal([]string{jwtPayloadKey, "iss"}, stringValueMatcher(iss)),
+				metadataPrincipal([]string{jwtPayloadKey, "sub"}, stringValueMatcher(sub)),
+			}}},
+		})
+	}
+	if len(out) == 1 {
+		return out[0], nil
+	}
+	return orPrincipals(out), nil
+}
+
+// claimValueMatcher returns a matcher for a claim that is one of values, or a
+// list that contains one of them.
+func claimValueMatcher(values []string) *matcherv3.ValueMatcher {
+	var list []*matcherv3.ValueMatcher
+	for _, v := range values {
+		list = append(list, wildcardValueMatcher(v))
+	}
+	one := orValueMatcher(list)
+	return orValueMatcher([]*matcherv3.ValueMatcher{listElementMatcher(one), one})
+}
+
+func metadataPrincipal(path []string, v *matcherv3.ValueMatcher) *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Metadata{Metadata: metadataMatcher(jwtFilterName, path, v)}}
+}

@@ -1,0 +1,186 @@
+package rbac
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	corev3 "github.com/cncf/xds/go/xds/core/v3"
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// maxMatcherDepth limits the nesting depth of matchers. It equals the message
+// depth that Envoy's protobuf parser accepts.
+const maxMatcherDepth = 100
+
+// A treeFlattener flattens a matcher tree into an ordered list of rules, one
+// for each action. Each rule requires all conditions on the path from the root
+// to its action.
+//
+// The list is equivalent to the tree because of how Envoy 1.40 traverses it. If
+// a branch ends without an action, the search continues with the next
+// candidate: the next matcher of a list, the next shorter prefix of a prefix
+// map, or the next wider range or domain. Then it tries on_no_match, and then
+// it continues in the parent matcher. An action is therefore reached exactly if
+// the conditions above it match and no earlier action, in depth-first order, is
+// reached. A request that reaches no action is denied.
+//
+// Flattening also preserves the handling of ambiguous attributes (see package
+// authz). At any position, a rule that allows or logs must match certainly, and
+// a rule that denies only needs to match possibly. So if a request is allowed,
+// it is allowed under every interpretation. Under any one interpretation, the
+// allowing rule still matches, and no earlier denying rule does, because none
+// matched even possibly.
+type matcherTreeFlattener struct {
+	layer          filterLayer
+	flattenedRules *translatedRules
+}
+
+func translateTree(m *matcherv3.Matcher, l filterLayer) (*translatedRules, error) {
+	t := &matcherTreeFlattener{layer: l, flattenedRules: &translatedRules{isMatcherTree: true}}
+	if err := t.addMatcher(m, nil, 0); err != nil {
+		return nil, err
+	}
+	return t.flattenedRules, nil
+}
+
+// addMatcher appends the rules for m. The argument path lists the conditions
+// under which the search reaches m.
+func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
+	if depth > maxMatcherDepth {
+		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
+	}
+	switch kind := m.GetMatcherType().(type) {
+	case nil: // on_no_match always applies
+	case *matcherv3.Matcher_MatcherList_:
+		if err := t.addMatcherList(kind.MatcherList, path, depth); err != nil {
+			return wrapFieldError("matcher_list", err)
+		}
+	case *matcherv3.Matcher_MatcherTree_:
+		if err := t.addMatcherTree(kind.MatcherTree, path, depth); err != nil {
+			return wrapFieldError("matcher_tree", err)
+		}
+	default:
+		return errors.New("matcher_type: unsupported type")
+	}
+	if m.GetOnNoMatch() == nil {
+		return nil
+	}
+	return wrapFieldError("on_no_match", t.addOnMatch(m.GetOnNoMatch(), path, depth))
+}
+
+// addMatcherList appends the rules for a list of matchers that are evaluated in
+// order.
+func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
+	for i, fm := range m.GetMatchers() {
+		p, err := t.translatePredicate(fm.GetPredicate())
+		if err != nil {
+			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
+		}
+		t.denyIfInputUnavailable(path, p.unavailableClause)
+		if err := t.addOnMatch(fm.GetOnMatch(), extendConditionPath(path, p.matchClause), depth); err != nil {
+			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
+		}
+	}
+	return nil
+}
+
+// addMatcherTree appends the rules for a matcher that looks up the value of an
+// input in a map.
+func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
+	in, err := t.translateInput(m.GetInput())
+	if err != nil {
+		return wrapFieldError("input", err)
+	}
+	// Envoy accepts a non-string input here, but then never finds an entry in
+	// the map.
+	if in.patternClause == nil {
+		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
+	}
+	t.denyIfInputUnavailable(path, in.unavailableClause)
+	switch kind := m.GetTreeType().(type) {
+	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
+		// At most one entry matches, so the order is irrelevant. If a header
+		// has several values, either a denial matches first or an allow does
+		// not match certainly.
+		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
+			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key], extendConditionPath(path, in.exactValueClause(key)),
+				depth); err != nil {
+				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
+			}
+		}
+		return nil
+	case *matcherv3.Matcher_MatcherTree_PrefixMatchMap:
+		// Use reverse order, so that longer prefixes precede the shorter
+		// prefixes that they start with.
+		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
+			if err := t.addOnMatch(kind.PrefixMatchMap.GetMap()[key],
+				extendConditionPath(path, in.patternClause(authz.Prefix(key))), depth); err != nil {
+				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
+			}
+		}
+		return nil
+	case *matcherv3.Matcher_MatcherTree_CustomMatch:
+		return wrapFieldError("custom_match", t.addCustomMatcher(kind.CustomMatch.GetTypedConfig(), in, path, depth))
+	}
+	return errors.New("tree_type: missing or unsupported type")
+}
+
+// addOnMatch appends the rules for a branch, which is a nested matcher or an
+// action.
+func (t *matcherTreeFlattener) addOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
+	if m.GetKeepMatching() {
+		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
+	}
+	switch on := m.GetOnMatch().(type) {
+	case *matcherv3.Matcher_OnMatch_Matcher:
+		return wrapFieldError("matcher", t.addMatcher(on.Matcher, path, depth+1))
+	case *matcherv3.Matcher_OnMatch_Action:
+		return wrapFieldError("action", t.addAction(on.Action, path))
+	}
+	return errors.New("on_match: missing or unsupported type")
+}
+
+// addAction appends the rule for the action in ext, which applies under the
+// conditions in path.
+func (t *matcherTreeFlattener) addAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
+	var config rbacv3.Action
+	if !ext.GetTypedConfig().MessageIs(&config) {
+		return unknownExtensionError(ext.GetTypedConfig())
+	}
+	if err := unpackExtension(ext.GetTypedConfig(), &config); err != nil {
+		return err
+	}
+	action, err := translateAction(config.GetAction())
+	if err != nil {
+		return fmt.Errorf("policy %q: action: %w", config.GetName(), err)
+	}
+	t.flattenedRules.hasLogAction = t.flattenedRules.hasLogAction || action == authz.Log
+	t.addRule(action, config.GetName(), path)
+	return nil
+}
+
+// addUnavailableDenial appends an unnamed DENY rule for the requests that match
+// path and unavailable. For those requests, Envoy cannot evaluate a condition
+// and ends the search. It does nothing if unavailable is nil.
+func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
+	if unavailable != nil {
+		t.addRule(authz.Deny, "", extendConditionPath(path, unavailable))
+	}
+}
+
+func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []authz.Clause) {
+	t.flattenedRules.rules = append(t.flattenedRules.rules, authz.Rule{Action: action, Policy: authz.Policy{
+		Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
+	}})
+}
+
+// extendPath returns a new slice with the conditions in path followed by more.
+// It copies path, because each branch extends it differently.
+func extendConditionPath(path []authz.Clause, more ...authz.Clause) []authz.Clause {
+	return slices.Concat(path, more)
+}

@@ -1,0 +1,528 @@
+package rbac
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	corev3 "github.com/cncf/xds/go/xds/core/v3"
+	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	envoycorev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	sslv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/ssl/v3"
+	ipv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/input_matchers/ip/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// TestFlatteningPreservesTreeSemantics compares the flattened rules with a
+// reference implementation of Envoy's tree traversal, for random trees and
+// requests. The reference handles only concrete requests, in which each
+// attribute has a single value. The test verifies two properties:
+//
+//   - For a concrete request, the rules return the same decision and policy as
+//     the traversal.
+//   - A request with repeated headers or an unknown address is allowed only if
+//     the traversal allows every concrete interpretation of it, regardless of
+//     negations and on_no_match.
+func TestFlatteningPreservesTreeSemantics(t *testing.T) {
+	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
+	for seed := range uint64(300) {
+		w := matcherTreeGenerator{rand.New(rand.NewPCG(seed, 7))}
+		m := w.matcher(3)
+		f, err := translateTree(m, httpLayer)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		set, err := f.compile()
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		for range 20 {
+			u := w.request()
+			d := set.Decide(u.toAuthzRequest())
+			all := true
+			for _, p := range u.interpretations() {
+				name, action, result := p.evalMatcher(m)
+				pass := result == resultMatch && action != rbacv3.RBAC_DENY
+				all = all && pass
+				// Only the reference traversal can represent a concrete request
+				// without an address.
+				if p.sourceIP == nil {
+					continue
+				}
+				if result != resultMatch {
+					name = ""
+				}
+				plain := set.Decide(p.toAuthzRequest())
+				if plain.Allowed != pass || plain.Policy != name {
+					t.Fatalf("seed %d: %+v: the tree says %v by %q, the rules %+v\n%s", seed, p, pass, name, plain,
+						prototext.Format(m))
+				}
+				if pass {
+					allowed++
+				} else {
+					denied++
+				}
+			}
+			if d.Allowed && !all {
+				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy,
+					prototext.Format(m))
+			}
+			if len(u.interpretations()) > 1 {
+				if d.Allowed {
+					uncertainAllowed++
+				} else if all {
+					stricter++
+				}
+			}
+		}
+	}
+	t.Logf("plain requests: %d allowed, %d denied; of several readings: %d allowed, %d denied that every "+
+		"reading allows", allowed, denied, uncertainAllowed, stricter)
+	if allowed < 1000 || denied < 1000 || uncertainAllowed < 500 {
+		t.Error("the trees and requests are too one-sided to prove anything")
+	}
+}
+
+// A treeGenerator generates random matcher trees and requests from a small
+// vocabulary.
+type matcherTreeGenerator struct{ *rand.Rand }
+
+func pickRandom[T any](w matcherTreeGenerator, of ...T) T { return of[w.IntN(len(of))] }
+
+var sampleValues = []string{"", "a", "b", "ab", "a,b", "10.1.0.1", "10.2.0.1", "x.ab", "ab.x.ab"}
+
+func packExtension(m proto.Message) *corev3.TypedExtensionConfig {
+	config, err := anypb.New(m)
+	if err != nil {
+		panic(err)
+	}
+	return &corev3.TypedExtensionConfig{Name: "n", TypedConfig: config}
+}
+
+func (w matcherTreeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
+	m := &xdsmatcherv3.Matcher{}
+	if w.IntN(2) == 0 {
+		m.OnNoMatch = w.onMatch(depth - 1)
+	}
+	switch w.IntN(6) {
+	case 0:
+	case 1, 2:
+		list := &xdsmatcherv3.Matcher_MatcherList{}
+		for range 1 + w.IntN(3) {
+			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
+				Predicate: w.predicate(2), OnMatch: w.onMatch(depth - 1),
+			})
+		}
+		m.MatcherType = &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}
+	default:
+		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: w.input()}
+		entries := &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: map[string]*xdsmatcherv3.Matcher_OnMatch{}}
+		for range 1 + w.IntN(4) {
+			entries.Map[pickRandom(w, sampleValues...)] = w.onMatch(depth - 1)
+		}
+		switch w.IntN(4) {
+		case 0:
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{ExactMatchMap: entries}
+		case 1:
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_PrefixMatchMap{PrefixMatchMap: entries}
+		case 2:
+			ips := &xdsmatcherv3.IPMatcher{}
+			for range 1 + w.IntN(4) {
+				ips.RangeMatchers = append(ips.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
+					Ranges: []*corev3.CidrRange{
+						{
+							AddressPrefix: pickRandom(w, "10.1.0.0", "10.2.0.0"),
+							PrefixLen:     wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40)),
+						},
+					},
+					OnMatch:   w.onMatch(depth - 1),
+					Exclusive: w.IntN(3) == 0,
+				})
+			}
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(ips)}
+		case 3:
+			names := &xdsmatcherv3.ServerNameMatcher{}
+			domains := []string{"*", "*.ab", "*.x.ab", "ab", "x.ab", "a"}
+			w.Shuffle(len(domains), func(i, j int) { domains[i], domains[j] = domains[j], domains[i] })
+			for _, d := range domains[:1+w.IntN(4)] {
+				names.DomainMatchers = append(names.DomainMatchers,
+					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{Domains: []string{d}, OnMatch: w.onMatch(depth - 1)})
+			}
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}
+		}
+		m.MatcherType = &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree}
+	}
+	return m
+}
+
+func (w matcherTreeGenerator) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
+	if depth > 0 && w.IntN(2) == 0 {
+		return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.matcher(depth)}}
+	}
+	action := packExtension(&rbacv3.Action{
+		Name:   fmt.Sprintf("p%d", w.IntN(1000)),
+		Action: pickRandom(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG),
+	})
+	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: action}}
+}
+
+func (w matcherTreeGenerator) input() *corev3.TypedExtensionConfig {
+	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"},
+		&matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
+		&networkv3.SourceIPInput{}, &networkv3.ServerNameInput{}, &sslv3.UriSanInput{}))
+}
+
+func (w matcherTreeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
+	type predicate = xdsmatcherv3.Matcher_MatcherList_Predicate
+	list := func() *xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList {
+		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{
+			Predicate: []*predicate{w.predicate(depth - 1), w.predicate(depth - 1)},
+		}
+	}
+	n := w.IntN(6)
+	switch {
+	case depth > 0 && n == 0:
+		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher{AndMatcher: list()}}
+	case depth > 0 && n == 1:
+		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher{OrMatcher: list()}}
+	case depth > 0 && n < 4:
+		return &predicate{
+			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.predicate(depth - 1)},
+		}
+	}
+	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.input()}
+	if w.IntN(4) == 0 {
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
+			CustomMatch: packExtension(&ipv3.Ip{
+				CidrRanges: []*envoycorev3.CidrRange{{AddressPrefix: "10.1.0.0", PrefixLen: wrapperspb.UInt32(16)}},
+				StatPrefix: "s",
+			}),
+		}
+	} else {
+		v := pickRandom(w, sampleValues[1:]...)
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{
+			ValueMatch: pickRandom(w,
+				&xdsmatcherv3.StringMatcher{
+					MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(w, sampleValues...)},
+				},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: v}},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Suffix{Suffix: v}},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: v}}),
+		}
+	}
+	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
+}
+
+// A concreteRequest is a request in which every attribute has a single value. A
+// nil field is absent.
+type concreteRequest struct {
+	headerX, headerY, sourceIP, sni, uriSANs *string
+	tls                                      bool
+}
+
+func (p concreteRequest) String() string {
+	show := func(s *string) string {
+		if s == nil {
+			return "-"
+		}
+		return fmt.Sprintf("%q", *s)
+	}
+	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.headerX), show(p.headerY), show(p.sourceIP),
+		show(p.sni), show(p.uriSANs), p.tls)
+}
+
+func (p concreteRequest) toAuthzRequest() *authz.Request {
+	u := ambiguousRequest{tls: p.tls}
+	if p.headerX != nil {
+		u.headerXValues = []string{*p.headerX}
+	}
+	if p.headerY != nil {
+		u.headerYValues = []string{*p.headerY}
+	}
+	u.sourceIP, u.sni, u.uriSANs = p.sourceIP, p.sni, p.uriSANs
+	return u.toAuthzRequest()
+}
+
+// An ambiguousRequest is a request whose headers may have any number of values
+// and whose address may be unknown.
+type ambiguousRequest struct {
+	headerXValues, headerYValues []string
+	sourceIP, sni, uriSANs       *string
+	tls                          bool
+}
+
+func (w matcherTreeGenerator) request() ambiguousRequest {
+	header := func() []string {
+		var all []string
+		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
+			all = append(all, pickRandom(w, sampleValues...))
+		}
+		return all
+	}
+	u := ambiguousRequest{headerXValues: header(), headerYValues: header(), tls: w.IntN(2) == 0}
+	if w.IntN(4) > 0 {
+		u.sourceIP = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
+	}
+	if w.IntN(2) == 0 {
+		u.sni = new(pickRandom(w, sampleValues[1:]...))
+	}
+	if u.tls && w.IntN(4) > 0 {
+		u.uriSANs = new(pickRandom(w, sampleValues[1:]...))
+	}
+	return u
+}
+
+func (u ambiguousRequest) toAuthzRequest() *authz.Request {
+	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": u.headerXValues, "y": u.headerYValues}}
+	if u.sourceIP != nil {
+		r.RemoteIP = netip.MustParseAddr(*u.sourceIP)
+	}
+	if u.sni != nil {
+		r.ServerName = *u.sni
+	}
+	if u.tls {
+		r.Peer = &authz.Peer{}
+		if u.uriSANs != nil {
+			r.Peer.URISANs = []string{*u.uriSANs}
+		}
+	}
+	return r
+}
+
+// interpretations returns the concrete requests that u may represent. An
+// unknown address may be any address or, as Envoy treats it, absent.
+func (u ambiguousRequest) interpretations() []concreteRequest {
+	header := func(all []string) []*string {
+		if len(all) == 0 {
+			return []*string{nil}
+		}
+		var read []*string
+		for _, v := range append(slices.Clone(all), strings.Join(all, ",")) {
+			read = append(read, new(v))
+		}
+		return read
+	}
+	sources := []*string{u.sourceIP}
+	if u.sourceIP == nil {
+		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
+	}
+	var all []concreteRequest
+	for _, x := range header(u.headerXValues) {
+		for _, y := range header(u.headerYValues) {
+			for _, source := range sources {
+				all = append(all, concreteRequest{x, y, source, u.sni, u.uriSANs, u.tls})
+			}
+		}
+	}
+	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 { // a single value equals the joined value
+		all = slices.CompactFunc(all, func(a, b concreteRequest) bool { return a.String() == b.String() })
+	}
+	return all
+}
+
+// A matchResult is the outcome of evaluating a matcher or a predicate in Envoy.
+type matchResult uint8
+
+const (
+	resultNoMatch matchResult = iota
+	resultMatch
+	resultUnavailable
+)
+
+// evalMatcher traverses m as Envoy does, and returns the name and action that p
+// reaches.
+func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Action, r matchResult) {
+	branches := p.candidateBranches(m)
+	if branches == nil {
+		return "", 0, resultUnavailable
+	}
+	for _, on := range branches {
+		if on == nil { // a predicate whose data is unavailable
+			return "", 0, resultUnavailable
+		}
+		if inner := on.GetMatcher(); inner != nil {
+			if name, action, r = p.evalMatcher(inner); r != resultNoMatch {
+				return name, action, r
+			}
+			continue
+		}
+		var a rbacv3.Action
+		if err := on.GetAction().GetTypedConfig().UnmarshalTo(&a); err != nil {
+			panic(err)
+		}
+		return a.GetName(), a.GetAction(), resultMatch
+	}
+	return "", 0, resultNoMatch
+}
+
+// candidateBranches returns the branches of m that are tried for p, in order,
+// with on_no_match last. It returns nil if the input of m is unavailable. A nil
+// element marks a list predicate whose data is unavailable.
+func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
+	all := []*xdsmatcherv3.Matcher_OnMatch{}
+	for _, fm := range m.GetMatcherList().GetMatchers() {
+		switch p.evalPredicate(fm.GetPredicate()) {
+		case resultMatch:
+			all = append(all, fm.GetOnMatch())
+		case resultUnavailable:
+			all = append(all, nil)
+		}
+	}
+	if tree := m.GetMatcherTree(); tree != nil {
+		v, ok := p.inputValue(tree.GetInput())
+		if !ok {
+			return nil
+		}
+		if v != nil {
+			all = append(all, lookupBranches(tree, *v)...)
+		}
+	}
+	if m.GetOnNoMatch() != nil {
+		all = append(all, m.GetOnNoMatch())
+	}
+	return all
+}
+
+func lookupBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcherv3.Matcher_OnMatch) {
+	if on := tree.GetExactMatchMap().GetMap()[v]; on != nil {
+		return append(all, on)
+	}
+	for i := len(v); i >= 0; i-- {
+		if on := tree.GetPrefixMatchMap().GetMap()[v[:i]]; on != nil {
+			all = append(all, on)
+		}
+	}
+	if tree.GetCustomMatch() == nil {
+		return all
+	}
+	config, err := tree.GetCustomMatch().GetTypedConfig().UnmarshalNew()
+	if err != nil {
+		panic(err)
+	}
+	switch config := config.(type) {
+	case *xdsmatcherv3.IPMatcher:
+		addr, err := netip.ParseAddr(v)
+		if err != nil || v == "" {
+			return nil
+		}
+		for length := 128; length >= 0; length-- {
+			for _, rm := range config.GetRangeMatchers() {
+				for _, r := range rm.GetRanges() {
+					within := netip.PrefixFrom(netip.MustParseAddr(r.GetAddressPrefix()),
+						min(32, int(r.GetPrefixLen().GetValue())))
+					if int(r.GetPrefixLen().GetValue()) == length && within.Contains(addr) &&
+						(len(all) == 0 || !rm.GetExclusive()) {
+						all = append(all, rm.GetOnMatch())
+					}
+				}
+			}
+		}
+	case *xdsmatcherv3.ServerNameMatcher:
+		if v == "" {
+			return nil
+		}
+		candidates := []string{v}
+		for rest := v; ; {
+			_, after, ok := strings.Cut(rest, ".")
+			if !ok {
+				break
+			}
+			candidates, rest = append(candidates, "*."+after), after
+		}
+		for _, c := range append(candidates, "*") {
+			for _, dm := range config.GetDomainMatchers() {
+				if slices.Contains(dm.GetDomains(), c) {
+					all = append(all, dm.GetOnMatch())
+				}
+			}
+		}
+	}
+	return all
+}
+
+func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
+	switch kind := m.GetMatchType().(type) {
+	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
+		r := p.evalPredicate(kind.NotMatcher)
+		if r == resultUnavailable {
+			return r
+		}
+		return 1 - r
+	case *xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher:
+		for _, part := range kind.AndMatcher.GetPredicate() {
+			if r := p.evalPredicate(part); r != resultMatch {
+				return r
+			}
+		}
+		return resultMatch
+	case *xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher:
+		worst := resultNoMatch
+		for _, part := range kind.OrMatcher.GetPredicate() {
+			switch p.evalPredicate(part) {
+			case resultMatch:
+				return resultMatch
+			case resultUnavailable:
+				worst = resultUnavailable
+			}
+		}
+		return worst
+	}
+	single := m.GetSinglePredicate()
+	v, ok := p.inputValue(single.GetInput())
+	switch {
+	case !ok:
+		return resultUnavailable
+	case v == nil:
+		return resultNoMatch
+	}
+	match := false
+	switch test := single.GetValueMatch().GetMatchPattern().(type) {
+	case *xdsmatcherv3.StringMatcher_Exact:
+		match = *v == test.Exact
+	case *xdsmatcherv3.StringMatcher_Prefix:
+		match = strings.HasPrefix(*v, test.Prefix)
+	case *xdsmatcherv3.StringMatcher_Suffix:
+		match = strings.HasSuffix(*v, test.Suffix)
+	case *xdsmatcherv3.StringMatcher_Contains:
+		match = strings.Contains(*v, test.Contains)
+	default:
+		addr, err := netip.ParseAddr(*v)
+		match = err == nil && netip.MustParsePrefix("10.1.0.0/16").Contains(addr)
+	}
+	if match {
+		return resultMatch
+	}
+	return resultNoMatch
+}
+
+// inputValue returns the value of the input ext for p, or nil if it is absent.
+// It returns false if the data is unavailable.
+func (p concreteRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+	config, err := ext.GetTypedConfig().UnmarshalNew()
+	if err != nil {
+		panic(err)
+	}
+	switch config := config.(type) {
+	case *matcherv3.HttpRequestHeaderMatchInput:
+		if config.GetHeaderName() == "x" {
+			return p.headerX, true
+		}
+		return p.headerY, true
+	case *networkv3.SourceIPInput:
+		return p.sourceIP, true
+	case *networkv3.ServerNameInput:
+		return p.sni, true
+	}
+	return p.uriSANs, p.tls
+}

@@ -1,0 +1,113 @@
+package rbac
+
+import (
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// These constants are YAML fragments of matcher trees.
+const (
+	networkInputPrefix = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
+	headerInput        = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
+	allowAction        = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
+)
+
+// matcherTreeYAML returns a matcher that looks up input in the map described by
+// kind.
+func matcherTreeYAML(input, kind string) string {
+	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
+}
+
+// allowIfYAML returns a matcher that allows the requests whose input passes
+// test.
+func allowIfYAML(input, test string) string {
+	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
+		`}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
+}
+
+// ipMatcherYAML returns a custom matcher that selects branch for addresses in
+// 10.0.0.0/8.
+func ipMatcherYAML(branch string) string {
+	return `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.IPMatcher,
+		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
+}
+
+func matcherTreeFixtureBlock(matcher string) fixtureBlock {
+	return fixtureBlock{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
+}
+
+func compileTreeFilter(t *testing.T, matcher string) (*Filter, error) {
+	t.Helper()
+	return compileConfigBlock(t, matcherTreeFixtureBlock(matcher))
+}
+
+func TestMatcherDepthLimit(t *testing.T) {
+	nested := func(n int) string {
+		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowAction + `}` +
+			strings.Repeat(`}}`, n)
+	}
+	if f, err := compileTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+		t.Errorf("100 deep: %v", err)
+	}
+	if _, err := compileTreeFilter(t, nested(101)); err == nil ||
+		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
+			"than 100 levels deep") {
+		t.Errorf("101 deep: %v", err)
+	}
+}
+
+// TestInvalidBranchErrorHasFieldPath verifies that a branch that cannot be
+// translated causes an error with its field path. Skipping the branch could
+// lose a denial.
+func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
+	const bad = `{action: {name: a, typed_config: {"@type": google.protobuf.Empty}}}`
+	for kind, fieldPath := range map[string]string{
+		`prefix_match_map: {map: {a: ` + bad + `}}`: `prefix_match_map.map["a"]`,
+		ipMatcherYAML(bad):                          "custom_match.range_matchers[0].on_match",
+	} {
+		want := "matcher.matcher_tree." + fieldPath +
+			".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
+		if _, err := compileTreeFilter(t, matcherTreeYAML(headerInput, kind)); err == nil || err.Error() != want {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// TestMatcherTreeExactValues verifies that exact values are compared as
+// strings, so that an address or a port matches only in the form in which Envoy
+// formats it.
+func TestMatcherTreeExactValues(t *testing.T) {
+	request := &authz.Request{
+		HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80"),
+	}
+	for _, c := range []struct {
+		input, test string
+		want        bool
+	}{
+		{headerInput, `exact: aBC, ignore_case: true`, true},
+		{headerInput, `exact: aB, ignore_case: true`, false},
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1"`, true},
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
+		{networkInputPrefix + "DestinationIPInput", `exact: nonsense`, false},
+		{networkInputPrefix + "DestinationPortInput", `exact: "80"`, true},
+		{networkInputPrefix + "DestinationPortInput", `exact: "080"`, false},
+		// 80 in its lower 16 bits.
+		{networkInputPrefix + "DestinationPortInput", `exact: "65616"`, false},
+	} {
+		f, err := compileTreeFilter(t, allowIfYAML(c.input, `value_match: {`+c.test+`}`))
+		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
+			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
+		}
+	}
+	// An exact port becomes a numeric test, so that explanations describe it as
+	// a port.
+	if got := destinationPortInput().exactValueClause("8080"); !reflect.DeepEqual(got,
+		&authz.DestinationPort{From: 8080, To: 8081}) {
+		t.Errorf("%#v", got)
+	}
+}

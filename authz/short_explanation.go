@@ -1,0 +1,136 @@
+package authz
+
+import (
+	"fmt"
+	"iter"
+	"strings"
+)
+
+// Why is a short explanation of a decision, intended for a log line. It
+// contains only the most relevant policy and its reasons. Like an
+// [Explanation], it quotes attributes of the request.
+type Why struct {
+	Decision Decision
+	// Policy explains the deciding policy or, if no policy matched, the
+	// examined policy that was closest to matching. If no policy was examined,
+	// Policy is the zero value. If the deciding policy has too many clauses to
+	// examine, its Reasons field is nil.
+	Policy PolicyExplanation
+	// Looked is the number of policies that were examined. Policies is the
+	// number of policies in the set.
+	Looked, Policies int
+	// Spent is the number of clauses that were examined.
+	Spent int
+}
+
+// maxListedAlternatives is the number of expected values of one attribute that
+// [PolicySet.Why] lists before it abbreviates the list. Longer lists are not
+// useful in a log line.
+const maxListedAlternatives = 3
+
+// Why returns a short explanation of the decision for r, examining at most the
+// given number of clauses. It stops at the first policy that exceeds this
+// budget, and the Looked field of the result reports how many policies it
+// examined.
+//
+// Unlike [PolicySet.Explain], Why has a cost limit that neither the policies
+// nor the request can raise. It evaluates each examined clause once or twice,
+// and abbreviates long lists of expected values to three.
+func (s *PolicySet) Why(r *Request, clauses int) Why {
+	if s == nil {
+		return Why{Decision: Decision{Allowed: true}}
+	}
+	first := s.firstMatch(r)
+	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
+	e := s.newEvaluation(r)
+	e.maxListedValues = maxListedAlternatives
+	defer e.release()
+	if first < len(s.policies) {
+		p := &s.policies[first]
+		w.Decision, w.Looked = p.matchDecision, 1
+		w.Policy = PolicyExplanation{
+			Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true,
+		}
+		if size, ok := p.countClauses(clauses); ok {
+			w.Spent = size
+			w.Policy.Reasons = e.reasonsForResult(And{p.permissions, p.principals}, p.matchMode, true)
+		}
+		return w
+	}
+	nearest := 0
+	for i := range s.policies {
+		p := &s.policies[i]
+		size, ok := p.countClauses(clauses - w.Spent)
+		if !ok {
+			break
+		}
+		w.Spent += size
+		w.Looked++
+		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true)
+		if d := clausesToChange(reasons); i == 0 || d < nearest {
+			nearest = d
+			w.Policy = PolicyExplanation{
+				Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Reasons: reasons,
+			}
+		}
+	}
+	return w
+}
+
+// Decisions returns an iterator over every decision that [PolicySet.Decide] can
+// return. It yields the decision of each policy in evaluation order, followed
+// by the decision for a request that matches no policy. For a nil set it yields
+// nothing.
+func (s *PolicySet) Decisions() iter.Seq[Decision] {
+	return func(yield func(Decision) bool) {
+		if s == nil {
+			return
+		}
+		for i := range s.policies {
+			if !yield(s.policies[i].matchDecision) {
+				return
+			}
+		}
+		yield(s.defaultDecision)
+	}
+}
+
+// countClauses returns the number of leaf clauses in p. It returns false if
+// there are more than limit.
+func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
+	var walk func(Clause) bool
+	parts := func(list []Clause) bool {
+		for _, c := range list {
+			if !walk(c) {
+				return false
+			}
+		}
+		return true
+	}
+	walk = func(c Clause) bool {
+		switch c := c.(type) {
+		case And:
+			return parts(c)
+		case Or:
+			return parts(c)
+		case *indexedOr:
+			return parts(c.Or)
+		case *Not:
+			return walk(c.Clause)
+		}
+		n++
+		return n <= limit
+	}
+	ok = walk(p.permissions) && walk(p.principals)
+	return n, ok
+}
+
+// joinAbbreviated joins all with joiner. If limit is positive and all has more
+// than limit+1 elements, it joins only the first limit elements and appends the
+// number of omitted ones.
+func joinAbbreviated(all []string, joiner string, limit int) string {
+	if limit > 0 && len(all) > limit+1 {
+		return strings.Join(all[:limit], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-limit)
+	}
+	return strings.Join(all, joiner)
+}

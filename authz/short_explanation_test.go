@@ -1,0 +1,180 @@
+package authz
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// TestWhyReportsNearestPolicy verifies that Why explains a denial by the policy
+// that was closest to matching, regardless of its position in the set.
+func TestWhyReportsNearestPolicy(t *testing.T) {
+	is := func(name string) Clause { return &Header{Name: name, Pattern: Exact("yes")} }
+	policy := func(name string, clauses ...Clause) Policy {
+		return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
+	}
+	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")),
+		policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
+	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: mapHeaders{}}
+	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
+		t.Errorf("%+v", w)
+	}
+	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
+		t.Errorf("within four clauses: %+v", w)
+	}
+	r.Headers = mapHeaders{"x-d": {"yes"}}
+	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
+		t.Errorf("%+v", w)
+	}
+}
+
+func TestExplanationStartsWithDecision(t *testing.T) {
+	get := Policy{
+		Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}},
+		Principals: []Clause{Always{}},
+	}
+	allow, deny := mustCompileSet(Allow, get), mustCompileSet(Deny, get)
+	for _, c := range []struct {
+		chain     Chain
+		get, post string
+	}{
+		{nil, "allowed: no policy is enforced", "allowed: no policy is enforced"},
+		{Chain{{Shadow: deny}}, "allowed: no policy is enforced", "allowed: no policy is enforced"},
+		{Chain{{Enforced: allow}}, "allowed", "denied: no ALLOW policy matched"},
+		{Chain{{Enforced: deny}}, "denied by get", "allowed"},
+		{
+			Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}},
+			"allowed if the extension provider of get allows it", "denied: no ALLOW policy matched",
+		},
+	} {
+		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {
+			first, _, _ := strings.Cut(c.chain.Explain(&Request{HTTP: true, Method: method, Path: "/"}).String(), "\n")
+			if first != want {
+				t.Errorf("%s: %q, want %q", method, first, want)
+			}
+			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
+			if mentionsProvider := strings.Contains(formatted,
+				"extension provider"); mentionsProvider != strings.Contains(want, "provider") ||
+				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
+				t.Errorf("%s: %q, and the explanation says %q", method, formatted, want)
+			}
+		}
+	}
+}
+
+// TestReasonFormatting verifies that a reason distinguishes a boolean from an
+// expected string, and that an Or with one alternative is reported as a plain
+// list.
+func TestReasonFormatting(t *testing.T) {
+	claim := func(v ValueTest) Clause { return &MetadataIs{Filter: "f", Path: []string{"k"}, Value: v} }
+	text := func(s string) ValueTest { return &ValueString{Exact(s)} }
+	header := func(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+	for _, c := range []struct {
+		clause Clause
+		value  any
+		want   string
+	}{
+		{claim(text("true")), true, `true (a boolean)`},
+		{claim(ValueBool(false)), true, `true`},
+		{claim(text("b")), "a", `"a"`},
+		{
+			Or{And{header("x-a"), header("x-b")}}, "",
+			`header x-a: expected "1", got absent; header x-b: expected "1", got absent`,
+		},
+		{
+			Or{And{header("x-a"), header("x-b")}, header("x-c")}, "",
+			`one of (header x-a: expected "1", got absent; header x-b: expected "1", got absent) or (header x-c: expected "1", got absent)`,
+		},
+	} {
+		s, err := structpb.NewStruct(map[string]any{"k": c.value})
+		if err != nil {
+			t.Fatal(err)
+		}
+		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{
+			HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: fixedMetadata{s},
+		})
+		var got []string
+		for _, r := range x.Policies[0].Reasons {
+			if r.AnyOf == nil && c.value != "" {
+				got = append(got, r.Got)
+			} else {
+				got = append(got, r.String())
+			}
+		}
+		if formatted := strings.Join(got, "; "); formatted != c.want {
+			t.Errorf("%+v of %v: %s, want %s", c.clause, c.value, formatted, c.want)
+		}
+	}
+}
+
+// TestWhyRespectsClauseBudget verifies that Why examines a policy only if all
+// of its clauses, at any depth, fit in the remaining budget.
+func TestWhyRespectsClauseBudget(t *testing.T) {
+	many := anyHeaderIsOne(minIndexedAlternatives)
+	for name, c := range map[string]struct {
+		clause  Clause
+		clauses int // including the principal clause
+	}{
+		"one":                 {headerIsOne("a"), 2},
+		"And":                 {And{headerIsOne("a"), headerIsOne("b")}, 3},
+		"Or":                  {Or{headerIsOne("a"), headerIsOne("b")}, 3},
+		"an Or with an index": {many, minIndexedAlternatives + 1},
+		"Not":                 {&Not{And{headerIsOne("a"), headerIsOne("b")}}, 3},
+	} {
+		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
+		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
+			d := s.Decide(r)
+			full := s.Explain(r).Policies[0]
+			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
+				!reflect.DeepEqual(w.Policy, full) {
+				t.Errorf("%s, with just enough: %+v", name, w)
+			}
+			want := Why{Decision: d, Policies: 1}
+			if d.Allowed { // the deciding policy is still named
+				want.Policy, want.Looked = PolicyExplanation{Policy: "p", Matched: true}, 1
+			}
+			for _, clauses := range []int{0, c.clauses - 1} {
+				if w := s.Why(r, clauses); !reflect.DeepEqual(w, want) {
+					t.Errorf("%s, with %d clauses: %+v", name, clauses, w)
+				}
+			}
+		}
+	}
+	s := mustCompileSet(Allow, policyWithClauses("a", headerIsOne("a")), policyWithClauses("b", many),
+		policyWithClauses("c", headerIsOne("c")))
+	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
+		t.Errorf("it goes on after a policy that is too large: %+v", w)
+	}
+	if w := s.Why(requestWithHeaders(), minIndexedAlternatives+2); w.Looked != 1 {
+		t.Errorf("what is spent on one policy is left for the next: %+v", w)
+	}
+	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
+		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
+		t.Errorf("of a nil set: %+v", w)
+	}
+}
+
+// TestWhyAbbreviatesAlternatives verifies that Why lists three alternatives, or
+// four instead of "1 more", and that Explain lists all of them.
+func TestWhyAbbreviatesAlternatives(t *testing.T) {
+	for n, want := range map[int]string{
+		2: `"0" or "1"`,
+		4: `"0" or "1" or "2" or "3"`,
+		5: `"0" or "1" or "2" or 2 more`,
+	} {
+		var methods Or
+		for i := range n {
+			methods = append(methods, &Header{Name: ":method", Pattern: Exact(fmt.Sprint(i))})
+		}
+		s := mustCompileSet(Allow, policyWithClauses("p", methods))
+		if got := s.Why(requestWithHeaders(), 100).Policy.Reasons[0].Wanted; got != want {
+			t.Errorf("Why: %s, want %s", got, want)
+		}
+		if got := s.Explain(requestWithHeaders()).Policies[0].Reasons[0].Wanted; strings.Count(got, `"`) != 2*n {
+			t.Errorf("Explain: %s, want all %d", got, n)
+		}
+	}
+}

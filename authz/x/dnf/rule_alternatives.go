@@ -1,0 +1,197 @@
+// Package dnf expands the rules of AuthorizationPolicies into disjunctive
+// normal form. A rule matches a request if any of its from entries, any of its
+// to entries and all of its conditions match. Each pair of a from and a to
+// entry therefore forms an [Alternative], which matches if all of its
+// [Constraint] values are satisfied.
+//
+//	for _, a := range dnf.Expand(policies) {
+//		fmt.Println(a.Location(), a.Constraints)
+//	}
+//
+// Constraints on the same request attribute share a [Dimension], however they
+// are written. For example, principals, namespaces and a condition on
+// source.principal all constrain the source. Dimensions are independent of each
+// other, so an alternative can match a request if and only if each of its
+// dimensions can be satisfied. Witness generation, coverage and lint rely on
+// this property.
+//
+// The API of this package may change in any release.
+package dnf
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// An Alternative is the combination of one from entry and one to entry of a
+// rule with all of the rule's conditions.
+type RuleAlternative struct {
+	PolicyIndex int // index into the input of Expand
+	RuleIndex   int // index into spec.rules
+	// FromIndex and ToIndex are the indexes of the rule's from and to entries,
+	// or -1 if the rule has no such entries.
+	FromIndex, ToIndex int
+	Constraints        []Constraint
+
+	policy *istio.Policy
+	rule   *securityv1beta1.Rule // reduced to this alternative
+}
+
+// A Constraint restricts one attribute of a request. The attribute must match
+// one of Values, unless Values is empty, and must match none of NotValues.
+type Constraint struct {
+	// Name is the name used in the AuthorizationPolicy API: either the positive
+	// form of a source or operation field, such as "principals", or the key of
+	// a condition.
+	Name string
+	// Dimension is the request attribute that the constraint restricts.
+	Attribute RequestAttribute
+	// Field and NotField are the paths of Values and NotValues in the policy,
+	// such as spec.rules[0].from[0].source.principals.
+	FieldPath, NotFieldPath string
+	Values, NotValues       []string
+	// HTTPOnly is true if TCP connections do not have the attribute.
+	HTTPOnly bool
+}
+
+// Expand returns the alternatives of all rules of policies, in order. A policy
+// without rules has no alternatives.
+func ExpandRules(policies []istio.Policy) []RuleAlternative {
+	var out []RuleAlternative
+	for i := range policies {
+		for j, rule := range policies[i].Spec.GetRules() {
+			for _, from := range indexesOrMinusOne(len(rule.GetFrom())) {
+				for _, to := range indexesOrMinusOne(len(rule.GetTo())) {
+					a := RuleAlternative{
+						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
+						rule: &securityv1beta1.Rule{When: rule.GetWhen()},
+					}
+					at := fmt.Sprintf("spec.rules[%d]", j)
+					if from >= 0 {
+						a.rule.From = rule.GetFrom()[from : from+1]
+						a.Constraints = append(a.Constraints,
+							SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
+								rule.GetFrom()[from].GetSource())...)
+					}
+					if to >= 0 {
+						a.rule.To = rule.GetTo()[to : to+1]
+						a.Constraints = append(a.Constraints,
+							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
+								rule.GetTo()[to].GetOperation())...)
+					}
+					a.Constraints = append(a.Constraints, ConditionConstraints(at, rule.GetWhen())...)
+					out = append(out, a)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// entryIndexes returns the indexes of a list of length n, or the single index
+// -1 if the list is empty.
+func indexesOrMinusOne(n int) []int {
+	if n == 0 {
+		return []int{-1}
+	}
+	var out []int
+	for i := range n {
+		out = append(out, i)
+	}
+	return out
+}
+
+// Action returns the action of the policy that a belongs to.
+func (a *RuleAlternative) Action() securityv1beta1.AuthorizationPolicy_Action {
+	return a.policy.Spec.GetAction()
+}
+
+// Policy returns the policy that a belongs to.
+func (a *RuleAlternative) Policy() *istio.Policy { return a.policy }
+
+// Location returns the name of a's policy and a's position in it, such as
+// "shop/readers rules[0] from[1] to[0]".
+func (a *RuleAlternative) Location() string {
+	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
+}
+
+// LocationInPolicy is like [Alternative.Location] but omits the name of the
+// policy.
+func (a *RuleAlternative) LocationInPolicy() string {
+	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
+	if a.FromIndex >= 0 {
+		s += fmt.Sprintf(" from[%d]", a.FromIndex)
+	}
+	if a.ToIndex >= 0 {
+		s += fmt.Sprintf(" to[%d]", a.ToIndex)
+	}
+	return s
+}
+
+// Key returns a string that is equal for alternatives with the same action,
+// namespace and constraints.
+func (a *RuleAlternative) EquivalenceKey() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
+	for _, t := range a.Constraints {
+		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.NotValues)
+	}
+	return b.String()
+}
+
+// Dimensions returns the request attributes that a constrains, without
+// duplicates.
+func (a *RuleAlternative) ConstrainedAttributes() []RequestAttribute {
+	var out []RequestAttribute
+	for _, t := range a.Constraints {
+		if !slices.Contains(out, t.Attribute) {
+			out = append(out, t.Attribute)
+		}
+	}
+	return out
+}
+
+// A Matcher is a compiled rule that requests can be matched against. It is
+// immutable.
+type Matcher struct{ policySet *authz.PolicySet }
+
+// Match reports whether r matches the compiled rule.
+func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Policy != "" }
+
+// Matcher compiles a by itself for the target t. The matcher treats uncertain
+// request attributes in the same way as the action of a's policy does.
+func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
+	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
+}
+
+// compileRule compiles rule as the only rule of a policy that applies to t. All
+// actions other than ALLOW match in the same way as DENY.
+func compileRule(
+	namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target,
+) (Matcher, error) {
+	const name = "alternative"
+	if action != securityv1beta1.AuthorizationPolicy_ALLOW {
+		action = securityv1beta1.AuthorizationPolicy_DENY
+	}
+	only := istio.Policy{Namespace: namespace, Name: name, Spec: &securityv1beta1.AuthorizationPolicy{
+		TargetRefs: serviceTargetRefs(name), Action: action, Rules: []*securityv1beta1.Rule{rule},
+	}}
+	t.Objects = []istio.Object{{Kind: "Service", Namespace: namespace, Name: name}}
+	rules, err := istio.Compile([]istio.Policy{only}, t)
+	if err != nil {
+		return Matcher{}, err
+	}
+	chain, err := rules.Chain()
+	// On a TCP port, an ALLOW rule with HTTP attributes is dropped entirely, so
+	// the chain can be empty.
+	if err != nil || len(chain) == 0 {
+		return Matcher{}, err
+	}
+	return Matcher{chain[0].Enforced}, nil
+}

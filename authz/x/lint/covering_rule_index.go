@@ -1,0 +1,158 @@
+package lint
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+)
+
+// A coverIndex finds the alternatives that may cover a given alternative. To
+// cover an alternative, a candidate must cover each of its values, so
+// candidates can be looked up by the keys of their values (see patternIndex).
+// Each candidate is stored under the keys of its constraint with the rarest
+// keys, which are called its anchors. Even with thousands of alternatives for
+// one target, each is then compared with only a few others.
+type coveringRuleIndex struct {
+	patternIndex
+	candidatesByKey     map[patternKey][]coveringCandidate
+	unindexedCandidates []coveringCandidate // candidates for every lookup
+}
+
+type coveringCandidate struct {
+	*dnf.RuleAlternative
+	policy     *lintedPolicy
+	inputOrder int
+}
+
+func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
+	c := &coveringRuleIndex{candidatesByKey: map[patternKey][]coveringCandidate{}}
+	count := map[patternKey]int{}
+	for _, p := range policies {
+		for i := range p.alternatives {
+			for _, anchors := range c.keysPerConstraint(&p.alternatives[i]) {
+				for _, anchor := range anchors {
+					count[anchor]++
+				}
+			}
+		}
+	}
+	place := 0
+	for _, p := range policies {
+		for i := range p.alternatives {
+			one := coveringCandidate{&p.alternatives[i], p, place}
+			place++
+			var best []patternKey
+			least := 0
+			for _, anchors := range c.keysPerConstraint(one.RuleAlternative) {
+				n := 0
+				for _, anchor := range anchors {
+					n += count[anchor]
+				}
+				if best == nil || n < least {
+					best, least = anchors, n
+				}
+			}
+			if best == nil {
+				c.unindexedCandidates = append(c.unindexedCandidates, one)
+			}
+			for _, anchor := range best {
+				// Two values can have the same key.
+				if at := c.candidatesByKey[anchor]; len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder {
+					c.candidatesByKey[anchor] = append(at, one)
+				}
+			}
+		}
+	}
+	return c
+}
+
+// anchorSets returns one list of keys for each constraint of a in which every
+// value has a key.
+func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patternKey {
+	var out [][]patternKey
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		var anchors []patternKey
+		for _, v := range t.Values {
+			anchor, ok := c.keyForValue(a, t, v)
+			if !ok {
+				anchors = nil
+				break
+			}
+			anchors = append(anchors, anchor)
+		}
+		if anchors != nil {
+			out = append(out, anchors)
+		}
+	}
+	return out
+}
+
+// candidates returns the indexed alternatives that may cover a, in input order.
+func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coveringCandidate {
+	out := slices.Clone(c.unindexedCandidates)
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		if len(t.Values) == 0 {
+			continue
+		}
+		add := func(k patternKey) { out = append(out, c.candidatesByKey[k]...) }
+		switch t.Attribute.Kind {
+		case dnf.Source:
+			if own, ok := c.keyForValue(a, t, t.Values[0]); ok {
+				add(own)
+				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
+					add(patternKey{t.Attribute, '=', 0, namespace})
+				}
+			}
+		case dnf.Token, dnf.Metadata, dnf.Unknown:
+		default:
+			c.forEachCoveringKey(t.Attribute, t.Values[0], add)
+		}
+	}
+	slices.SortFunc(out, func(a, b coveringCandidate) int { return cmp.Compare(a.inputOrder, b.inputOrder) })
+	return slices.CompactFunc(out, func(a, b coveringCandidate) bool { return a.inputOrder == b.inputOrder })
+}
+
+// anchorKey returns the index key of v, a value of constraint t. The key of a
+// client identity is its namespace and service account, or only its namespace.
+// It returns false for values that can be written in several ways.
+func (c *coveringRuleIndex) keyForValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (patternKey, bool) {
+	switch t.Attribute.Kind {
+	case dnf.Token, dnf.Metadata, dnf.Unknown:
+		return patternKey{}, false
+	case dnf.Source:
+		namespace, account, ok := parseClientValue(a, t, v)
+		if !ok || strings.ContainsAny(namespace, "*{") {
+			return patternKey{}, false
+		}
+		if account != "" && !strings.Contains(account, "*") {
+			namespace += "/" + account
+		}
+		return patternKey{t.Attribute, '=', 0, namespace}, true
+	}
+	return c.add(t.Attribute, v)
+}
+
+// parseClientValue returns the namespace of the clients that v, a value of
+// constraint t, matches. It also returns their service account if v names one.
+func parseClientValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (namespace, account string, ok bool) {
+	switch canonicalFieldName(t) {
+	case "principals":
+		_, rest, found := strings.Cut(v, "/ns/")
+		namespace, rest, whole := strings.Cut(rest, "/")
+		account, _ = strings.CutPrefix(rest, "sa/")
+		return namespace, account, found && whole
+	case "namespaces":
+		return v, "", true
+	case "serviceAccounts":
+		_, account, found := strings.Cut(v, "/")
+		if !found {
+			account = v
+		}
+		return serviceAccountNamespace(v, a), account, true
+	}
+	return "", "", false
+}

@@ -1,0 +1,381 @@
+package lint
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// regexpSyntaxPattern matches character sequences that are typical of regular
+// expressions and rarely occur in paths.
+var regexpSyntaxPattern = regexp.MustCompile(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
+
+// pathVariablePattern matches a variable path segment as routers and OpenAPI
+// write it, such as /{id} or /:id.
+var pathVariablePattern = regexp.MustCompile(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
+
+func (l *linter) checkPath(x policyFieldValue) {
+	v := x.value
+	switch {
+	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
+		return
+	case regexpSyntaxPattern.MatchString(v):
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeNeverMatchEffect())
+		if as, same := regexpToPathPatterns(v); same {
+			x.reportWithReplacement(l, "path-regex", text, as...)
+		} else if as != nil {
+			x.reportFinding(l, "path-regex", text,
+				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
+					"exactly the same paths: {*} matches any single segment")
+		} else {
+			x.reportFinding(l, "path-regex", text, "use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
+				"/api/{**})")
+		}
+		return
+	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
+		x.reportWithReplacement(l, "path-form",
+			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
+				"number of segments), %s", v, x.describeNeverMatchEffect()), pathVariablePattern.ReplaceAllString(v, "/{*}"))
+		return
+	case strings.Contains(v, "://"):
+		x.reportFinding(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeNeverMatchEffect()),
+			"move the host to hosts, and "+
+				"keep only the path here")
+		return
+	case strings.ContainsAny(v, "?"):
+		x.reportFinding(l, "path-form",
+			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
+				v[:strings.IndexByte(v, '?')]))
+		return
+	case strings.Contains(v, "#"):
+		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
+			x.describeNeverMatchEffect()), v[:strings.IndexByte(v, '#')])
+		return
+	case l.checkInnerWildcard(x):
+		return
+	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
+		x.reportWithReplacement(l, "path-form",
+			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeNeverMatchEffect()), "/"+v)
+		return
+	}
+	if l.checkPathNormalized(x) {
+		return
+	}
+	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 &&
+		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
+		x.reportFinding(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
+			"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
+			"paths below it, use %s and %s/*", base, base, base))
+	}
+}
+
+// segmentRegexpPattern matches a regular expression that represents exactly one
+// path segment, such as [^/]+.
+var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
+
+// regexpToPatterns converts a regular expression to the closest policy path
+// patterns, or returns nil if there are none. The result same is true if the
+// patterns match the same paths as the expression. Otherwise they could allow
+// or deny requests that the expression was not meant for.
+func regexpToPathPatterns(expression string) (patterns []string, same bool) {
+	v := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(expression, "^"), "$"), `\.`, ".")
+	if !strings.HasPrefix(v, "/") {
+		return nil, false
+	}
+	tails := []string{""}
+	if rest, ok := strings.CutSuffix(v, "(/.*)?"); ok {
+		v, tails = rest, []string{"", "/*"}
+	} else if rest, ok := strings.CutSuffix(strings.Replace(v, "(.*)", ".*", 1), ".*"); ok {
+		v, tails = rest, []string{"*"}
+	}
+	segments := strings.Split(v, "/")
+	whole, same := false, true
+	for i, s := range segments {
+		if segmentRegexpPattern.MatchString(s) {
+			segments[i], whole, same = "{*}", true, same && strings.HasPrefix(s, "[^/]")
+		} else if strings.ContainsAny(s, `[]()|+*?\{}^$`) {
+			return nil, false
+		}
+	}
+	for _, tail := range tails {
+		one := strings.Join(segments, "/") + tail
+		if whole && tail != "" {
+			if !strings.HasSuffix(one, "/*") {
+				return nil, false
+			}
+			one = strings.TrimSuffix(one, "*") + "{**}"
+		}
+		patterns = append(patterns, one)
+	}
+	return patterns, same
+}
+
+// checkPathNormalized reports a path that no request can have after path
+// normalization. It returns true if it found this problem.
+func (l *linter) checkPathNormalized(x policyFieldValue) bool {
+	literal := strings.Trim(x.value, "*")
+	if literal == "" || !strings.HasPrefix(literal, "/") {
+		return false
+	}
+	normal, _, ok := pathnorm.Normalize(literal, l.pathOptions)
+	// The wildcard may complete a last segment that starts with dots.
+	if strings.HasSuffix(x.value, "*") {
+		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
+			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathOptions)
+			literal = literal[:cut+1]
+		}
+	}
+	if ok && normal == literal {
+		return false
+	}
+	x.reportWithReplacement(l, "path-not-normal",
+		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
+			l.manifests.PathNormalization(), x.describeNeverMatchEffect()),
+		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
+	return true
+}
+
+func (l *linter) checkHost(x policyFieldValue) {
+	v := x.value
+	switch {
+	case strings.Contains(v, "://"), strings.Contains(v, "/"):
+		x.reportFinding(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
+			x.describeNeverMatchEffect()), "keep only the host here, and "+
+			"move the path to paths")
+	case l.checkInnerWildcard(x):
+	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
+		x.reportWithReplacement(l, "wide-host",
+			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
+	}
+}
+
+// checkConstraint runs the checks that need all values of t together.
+func (l *linter) checkConstraint(p *lintedPolicy, t dnf.Constraint) {
+	switch t.Attribute.Kind {
+	case dnf.Host:
+		l.checkHostPorts(p, t.Values, t.FieldPath, false)
+		l.checkHostPorts(p, t.NotValues, t.NotFieldPath, true)
+	case dnf.Path:
+		l.checkPathBypass(p, t)
+	case dnf.Header:
+		if p.isDeny() && len(t.Values) > 0 {
+			l.reportFinding(p, "header-bypass", t.FieldPath, fmt.Sprintf("the client controls the header %s and can bypass the "+
+				"rule by omitting the header or by sending several values, such as %q",
+				t.Attribute.Name, t.Values[0]+",x"),
+				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
+		}
+	}
+	l.checkHeaderName(p, t)
+}
+
+// checkHostPorts reports hosts that are not also listed in a form that matches
+// a Host header with a port.
+func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, not bool) {
+	ported, wild := map[string]bool{}, map[string]bool{} // hosts with a port; prefixes
+	for _, h := range hosts {
+		h = strings.ToLower(h)
+		if name, _, ok := strings.Cut(h, ":"); ok {
+			ported[name] = true
+		}
+		if beginning, ok := strings.CutSuffix(h, "*"); ok {
+			wild[beginning] = true
+		}
+	}
+	var bare []string
+	for _, h := range hosts {
+		if h == "*" || strings.Contains(h, ":") || strings.HasSuffix(h, "*") || strings.Contains(h, "/") {
+			continue
+		}
+		lower := strings.ToLower(h)
+		withPort := ported[lower]
+		for i := range len(lower) + 1 {
+			withPort = withPort || wild[lower[:i]]
+		}
+		if !withPort {
+			bare = append(bare, h)
+		}
+	}
+	if len(bare) == 0 {
+		return
+	}
+	severity := l.severityByRule["host-port"]
+	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not &&
+		(p.targetsIngressGateway() || l.manifests.IsGateway(p.Namespace, labels)) {
+		// A gateway's clients use the default ports, and a mismatch only
+		// denies.
+		return
+	}
+	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
+	switch {
+	case p.isAllow() && !not:
+		text += "their requests are denied"
+	case p.isDeny() && !not:
+		text += "those requests bypass this DENY rule. Any client can bypass the rule by adding a port"
+	default:
+		text += "those requests are not excluded by notHosts (or notValues)"
+		if p.isAllow() {
+			text += ". Any client can reach an excluded host by adding a port"
+		}
+	}
+	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoteList(bare))
+	// A pattern can have only one wildcard, so ":*" cannot be appended.
+	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 {
+		l.reportWithSeverity(severity, p, "host-port", field, text,
+			fmt.Sprintf("also list each host with the ports that "+
+				"clients use, such as %q", bare[i]+":8080"))
+		return
+	}
+	var with []string
+	for _, h := range bare {
+		with = append(with, h+":*")
+	}
+	l.proposeEdit(l.reportWithSeverity(severity, p, "host-port", field, text, "add "+quoteList(with)),
+		p, field, with...)
+}
+
+// A pathVariant is another spelling of a path that some servers treat as the
+// same path.
+type pathVariant struct{ path, description string }
+
+// pathVariants returns other spellings of the path p. Only the last segment is
+// varied, because the preceding segments may have to match exactly.
+func pathVariants(p string) []pathVariant {
+	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
+	head, last := p[:at], p[at:]
+	flipped := strings.ToUpper(last)
+	if flipped == last {
+		flipped = strings.ToLower(last)
+	}
+	out := []pathVariant{
+		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
+		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"},
+		{p + ";x", "trailing path parameter"},
+		{head + flipped, "different case"},
+	}
+	if last != "" {
+		out = append(out, pathVariant{fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character"})
+	}
+	return out
+}
+
+// checkPathBypass reports path spellings that bypass the paths of a DENY rule
+// or the notPaths of an ALLOW rule.
+func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
+	list, field := t.Values, t.FieldPath
+	if p.isAllow() {
+		list, field = t.NotValues, t.NotFieldPath
+	}
+	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
+		return
+	}
+	// A request bypasses a DENY rule if it does not match the paths. It
+	// bypasses notPaths in an ALLOW rule if it satisfies the whole constraint.
+	if !p.isAllow() {
+		t.NotValues = nil
+	}
+	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.compileTarget())
+	if err != nil {
+		return // reported by checkValidity
+	}
+	var examples []string
+	seen := map[string]bool{}
+	for _, v := range list {
+		literal := strings.NewReplacer("{*}", "x", "{**}", "x", "*", "x").Replace(strings.TrimSuffix(v, "*"))
+		if !strings.HasPrefix(literal, "/") || literal == "/" {
+			continue
+		}
+		if strings.HasPrefix(v, "*") {
+			literal = "/" + literal
+		}
+		r, err := newPathRequest(literal, l.pathOptions)
+		if err != nil || matcher.Match(r) == p.isAllow() || p.isAllow() && l.anyRuleMatches(p, r) {
+			// Another check reports this value, or the path is open to all
+			// clients anyway.
+			continue
+		}
+		for _, s := range pathVariants(literal) {
+			r, err := newPathRequest(s.path, l.pathOptions)
+			if err != nil || matcher.Match(r) != p.isAllow() || seen[s.description] {
+				continue
+			}
+			seen[s.description] = true
+			examples = append(examples, fmt.Sprintf("%s (%s)", s.path, s.description))
+		}
+	}
+	if len(examples) == 0 {
+		return
+	}
+	severity := l.severityByRule["path-bypass"]
+	fix := "use an ALLOW policy for the intended paths instead, so that every other form of a path is denied"
+	if p.isAllow() {
+		fix = "list the allowed paths instead of using notPaths"
+	}
+	if !l.pathOptions.UnescapeSlashes {
+		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
+			"the backend parses paths strictly"
+	} else {
+		severity = Info // the remaining risk depends on the server
+	}
+	text := "these paths bypass the DENY rule, but a backend may treat them as the denied path: "
+	if p.isAllow() {
+		text = "these paths do not match notPaths and are allowed, but a backend may treat them as the excluded path: "
+	}
+	if severity != "" {
+		l.reportWithSeverity(severity, p, "path-bypass", field, text+strings.Join(examples, ", "), fix)
+	}
+}
+
+// anyRuleMatches reports whether some rule of p matches r. For an anonymous
+// request and an ALLOW policy, this means that any client may send the request.
+func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
+	return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
+		m, err := a.CompileMatcher(l.compileTarget())
+		return err == nil && m.Match(r)
+	})
+}
+
+var errEmptyPath = errors.New("no path")
+
+func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) {
+	if path == "" {
+		return nil, errEmptyPath
+	}
+	return (&query.Query{Method: "GET", Path: path}).ToAuthzRequest(mode)
+}
+
+// headerNamePattern matches a token as defined in RFC 9110, section 5.6.2.
+var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
+
+func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
+	named, ok := strings.CutPrefix(t.Name, "request.headers[")
+	if !ok {
+		return
+	}
+	header := strings.TrimSuffix(named, "]")
+	at := strings.TrimSuffix(strings.TrimSuffix(t.FieldPath, ".values"), ".notValues") + ".key"
+	fields := map[string]string{":method": "methods", ":path": "paths", ":authority": "hosts", "host": "hosts"}
+	switch lower := strings.ToLower(header); {
+	case fields[lower] != "":
+		reason := map[string]string{
+			":method":    "this is a pseudo-header",
+			":path":      "this is a pseudo-header, and its value includes the query string",
+			":authority": "this is a pseudo-header, and it is matched case-sensitively",
+			"host": "header values are matched " +
+				"case-sensitively, but hostnames are case-insensitive",
+		}[lower]
+		l.reportFinding(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
+			"use to.operation."+fields[lower])
+	case !headerNamePattern.MatchString(header):
+		l.reportFinding(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.describeNeverMatchEffect()),
+			"use only the name, as in "+
+				"request.headers[x-name]")
+	}
+}

@@ -1,0 +1,210 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// checkTokens cross-checks AuthorizationPolicies and RequestAuthentications.
+func (l *linter) checkJWTPolicies() {
+	authenticated, demanded := l.pairPoliciesWithAuthentications()
+	for _, p := range l.policies {
+		tests := l.policyConstraints(p)
+		i := slices.IndexFunc(tests, isTokenConstraint)
+		if i < 0 || authenticated[p] {
+			continue
+		}
+		t := tests[i]
+		field := t.FieldPath
+		if len(t.Values) == 0 {
+			field = t.NotFieldPath
+		}
+		effect := "no request has a verified token and the rule never matches"
+		if len(t.Values) == 0 {
+			effect = "the rule treats every request as having no token"
+		}
+		fix := "add a RequestAuthentication with the same targetRefs"
+		if n := len(l.manifests.Authentications); n > 0 {
+			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, "+
+				"but only for other targets", n)
+		}
+		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
+			"result, %s", t.Name, effect)
+		// The RequestAuthentications may be defined elsewhere, like the rest of
+		// the mesh.
+		if len(l.manifests.Authentications) == 0 && l.manifests.Mesh.Partial {
+			l.reportWithSeverity(Info, p, "jwt-without-authentication", field,
+				"The input may be incomplete: "+text, fix)
+		} else {
+			l.reportFinding(p, "jwt-without-authentication", field, text, fix)
+		}
+	}
+	existing := l.targetNamesByKind()
+	for i := range l.manifests.Authentications {
+		if ra := &l.manifests.Authentications[i]; !l.checkAuthenticationValidity(ra) &&
+			!l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
+			l.reportOptionalToken(ra)
+		}
+	}
+}
+
+// checkAuthenticationTarget reports ra if its target does not exist. It returns
+// true if it found this problem.
+func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
+	for i, o := range manifest.TargetRefsIn(ra.Namespace, ra.Spec) {
+		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
+		if !ra.HasField(field) {
+			field = "spec.targetRef.name"
+		}
+		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
+			l.reportAuthenticationFinding(ra, "target-missing", field, text, hint)
+			return true
+		}
+	}
+	return false
+}
+
+// checkAuthenticationEnforced reports ra if no proxy enforces it, for the same
+// reasons that would apply to an AuthorizationPolicy with the same target. It
+// returns true if it found this problem.
+func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
+	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
+		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
+		Rules: []*securityv1beta1.Rule{{}},
+	}}
+	if l.manifests.HasObjectWithoutNamespace("RequestAuthentication", ra.Name) {
+		return false // it may be applied to any namespace
+	}
+	e := l.findPolicyEnforcers(&as)
+	labels := as.Spec.GetSelector().GetMatchLabels()
+	if l.isZtunnelOnly(&as, &e) {
+		l.reportAuthenticationFinding(ra, "l7-at-ztunnel", "spec.selector",
+			"tokens are not verified: the selected pods are in ambient "+
+				"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
+			"target the Service or its waypoint in targetRefs")
+		return true
+	}
+	for _, t := range e.Traps {
+		switch t.ID {
+		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
+			if l.manifests.Mesh.Partial || l.manifests.HasObjectWithoutNamespace("Workload", "") ||
+				len(labels) > 0 &&
+					(l.manifests.IsGateway(ra.Namespace, labels) || l.manifests.SelectsGateway(ra.Namespace, labels)) {
+				// The missing resource may be defined elsewhere.
+				continue
+			}
+		case "selects-waypoint", "waypoint-for", "gatewayclass-outside-root", "gatewayclass-name":
+		default:
+			continue
+		}
+		l.reportAuthenticationFinding(ra, t.ID, strings.TrimSuffix("spec."+t.Field, "."), t.Text, t.Fix)
+		return true
+	}
+	return false
+}
+
+// checkAuthenticationValidity reports ra if istiod would reject it. It returns
+// true if it found this problem.
+func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.compileTarget())
+	if err == nil {
+		return false
+	}
+	for text := range strings.SplitSeq(err.Error(), "\n") {
+		text = strings.TrimPrefix(text, "RequestAuthentication "+ra.Namespace+"/"+ra.Name+": ")
+		field, _, _ := strings.Cut(text, ": ")
+		l.reportAuthenticationFinding(ra, "invalid", "spec."+field, text, "istiod rejects this resource; correct the field")
+	}
+	return true
+}
+
+// isTokenConstraint reports whether t restricts an attribute that only requests
+// with a JWT have.
+func isTokenConstraint(t dnf.Constraint) bool {
+	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
+}
+
+// matchAuthentications pairs the policies that depend on a JWT with the
+// RequestAuthentications for the same target. It returns the policies whose
+// tokens some RequestAuthentication verifies, and the RequestAuthentications
+// whose tokens some enforced policy depends on.
+func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool) {
+	policies, demanded = map[*lintedPolicy]bool{}, map[*manifest.RequestAuthentication]bool{}
+	var tokenPolicies, anywhere []*lintedPolicy
+	byNamespace := map[string][]*lintedPolicy{} // policies confined to their namespace
+	link := func(p *lintedPolicy, ra *manifest.RequestAuthentication) {
+		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
+	}
+	for _, p := range l.policies {
+		if !slices.ContainsFunc(l.policyConstraints(p), isTokenConstraint) {
+			continue
+		}
+		if tokenPolicies = append(tokenPolicies,
+			p); l.mayCrossNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
+			anywhere = append(anywhere, p)
+		} else {
+			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
+		}
+		for i := range p.targets {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.targets[i]) {
+				link(p, ra)
+			}
+		}
+	}
+	// Compare pairwise for the few objects that the lookup above did not match.
+	for i := range l.manifests.Authentications {
+		ra := &l.manifests.Authentications[i]
+		others := tokenPolicies
+		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
+			manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
+			others = slices.Concat(byNamespace[ra.Namespace], anywhere)
+		}
+		for _, p := range others {
+			if policies[p] && demanded[ra] {
+				continue
+			}
+			mine, theirs := p.Namespace, ra.Namespace
+			// An object without a namespace may be applied to the namespace of
+			// the other object.
+			switch {
+			case l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name):
+				mine = theirs
+			case l.manifests.HasObjectWithoutNamespace("RequestAuthentication", ra.Name):
+				theirs = mine
+			}
+			if proxypath.PoliciesMayOverlap(l.manifests, mine, p.Spec, theirs, ra.Spec) {
+				link(p, ra)
+			}
+		}
+	}
+	return policies, demanded
+}
+
+// mayCrossNamespaces reports whether the given object can apply to targets
+// outside its own namespace.
+func (l *linter) mayCrossNamespaces(kind, namespace, name string, refs []istio.Object) bool {
+	return namespace == l.manifests.RootNamespace() || l.manifests.HasObjectWithoutNamespace(kind, name) ||
+		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
+}
+
+// reportOptionalToken reports a RequestAuthentication whose tokens no policy
+// depends on, unless one of its own JWT rules requires a token.
+func (l *linter) reportOptionalToken(ra *manifest.RequestAuthentication) {
+	rules := ra.Spec.GetJwtRules()
+	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {
+		return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED
+	}) {
+		l.reportAuthenticationFinding(ra, "jwt-optional", "spec.jwtRules",
+			"requests with an invalid token are rejected, but requests "+
+				"without a token are allowed because no policy in the input requires one",
+			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)
+	}
+}

@@ -1,0 +1,655 @@
+package lint
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+const gatewayGroup = "gateway.networking.k8s.io"
+
+// checkMesh checks each policy against the mesh resources that it applies to.
+func (l *linter) checkMesh() {
+	m := l.manifests.Mesh
+	m.Policies = l.manifests.IstioPolicies()
+	l.findPolicyEnforcers = m.Enforcements()
+	existing := l.targetNamesByKind()
+	var unplaced []*lintedPolicy
+	for _, p := range l.policies {
+		l.checkTargetRefs(p, existing)
+		e := l.findPolicyEnforcers(&p.Policy.Policy)
+		l.reportPitfalls(p, e.Traps)
+		if l.hasUnknownEnforcer(p, &e) {
+			unplaced = append(unplaced, p)
+		}
+		l.checkServices(p)
+		l.checkSelectorDenyOnTCP(p)
+		l.checkMeshWideAllowAll(p)
+		l.checkClientAddresses(p)
+		l.checkCustomAction(p)
+		l.checkZtunnelTrustDomain(p, &e)
+	}
+	l.checkProviderConflicts()
+	l.reportUnknownEnforcers(unplaced)
+}
+
+// reportPitfalls reports the pitfalls that package istio found while
+// determining which proxies enforce p.
+func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
+	for _, t := range traps {
+		field := "spec"
+		if t.Field != "" {
+			field += "." + t.Field
+		}
+		switch t.ID {
+		case "target-without-waypoint", "waypoint-missing", "selects-nothing", "not-in-mesh":
+			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" &&
+				(l.manifests.SelectsGateway(p.Namespace, labels) ||
+					l.manifests.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
+				// istiod creates these gateway pods, or they are installed
+				// together with it.
+				continue
+			}
+			unnamed := l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name) || l.manifests.HasObjectWithoutNamespace("Workload", "")
+			switch {
+			case !l.manifests.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
+				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
+			case t.ID == "selects-nothing" && !l.hasPodsWithSimilarLabel(p), t.ID == "waypoint-missing":
+				// A resource that is missing from a partial input is not
+				// evidence of an error.
+			default:
+				l.reportWithSeverity(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
+			}
+		case "selector-behind-waypoint":
+			if !l.allowsOnlyWaypoints(p) {
+				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
+			}
+		case "target-kind", "spiffe-prefix", "address-as-principal":
+			// Reported by the checks of the value.
+		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
+			moved := strings.HasSuffix(t.ID, "namespace") &&
+				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
+					return l.mayShareNamespace("AuthorizationPolicy", p.Name, o)
+				})
+			if !moved && !l.hasFinding(p, "target-missing") {
+				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
+			}
+		default:
+			l.reportFinding(p, t.ID, field, t.Text, t.Fix)
+		}
+	}
+}
+
+// hasSimilarPods reports whether a workload in p's namespace has a label whose
+// value looks like a misspelling of the value in p's selector.
+func (l *linter) hasPodsWithSimilarLabel(p *lintedPolicy) bool {
+	for name, value := range p.Spec.GetSelector().GetMatchLabels() {
+		for _, w := range l.manifests.Workloads(p.Namespace) {
+			if other := w.Labels[name]; other != value && manifest.SuggestName(value, []string{other}) != "" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// hasGatewayPods reports whether the input has a gateway in namespace against
+// which a selector can be checked.
+func (l *linter) hasGatewayPods(namespace string) bool {
+	return l.manifests.SelectsGateway(namespace, nil) ||
+		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
+}
+
+// hasUnknownEnforcer reports whether waypoints ignore p and the input does not
+// show which proxies enforce it. It returns false if p selects on a gateway
+// label, because the policy is then evidently meant for a gateway.
+func (l *linter) hasUnknownEnforcer(p *lintedPolicy, e *istio.Enforcement) bool {
+	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
+		slices.Contains(p.disabledRules, "not-at-waypoint") {
+		return false
+	}
+	if p.Namespace != l.manifests.RootNamespace() && l.manifests.NamespaceMode(p.Namespace) == istio.HasSidecar {
+		return false // sidecars enforce it on any pod
+	}
+	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
+		if _, ok := p.Spec.GetSelector().GetMatchLabels()[label]; ok {
+			return false
+		}
+	}
+	return true
+}
+
+// reportNotAtWaypoint reports all policies with an unknown enforcer in a single
+// finding. One finding per policy would flood the output for a directory of
+// sidecar policies.
+func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
+	if len(unplaced) == 0 {
+		return
+	}
+	const listed = 5 // enough to recognize the policies
+	var names []string
+	http := ""
+	for i, p := range unplaced {
+		if i < listed {
+			names = append(names, p.name())
+		}
+		for _, t := range l.policyConstraints(p) {
+			if t.HTTPOnly && http == "" {
+				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
+					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)",
+					p.name(), t.Name)
+			}
+		}
+	}
+	// Without HTTP attributes, ztunnel and sidecars enforce the policies alike.
+	usesWaypoints := slices.ContainsFunc(l.manifests.Mesh.Gateways, func(g istio.Gateway) bool { return g.IsWaypoint() })
+	usesSidecars := slices.ContainsFunc(l.manifests.Mesh.Workloads, func(w istio.Workload) bool {
+		return w.Mode == istio.HasSidecar && !w.Gateway
+	})
+	if !usesWaypoints && (http == "" || usesSidecars) {
+		return
+	}
+	if more := len(unplaced) - listed; more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	l.reportFinding(unplaced[0], "not-at-waypoint", "spec", "waypoints ignore policies without targetRefs, and the input "+
+		"does not show which proxies enforce "+strings.Join(names, ", ")+http,
+		"to enforce a policy at a waypoint, target the Service or Gateway in targetRefs; for a more precise check, "+
+			"add the Namespaces, Services, Gateways and workloads to the input")
+}
+
+// allowsOnlyWaypoints reports whether p is an ALLOW policy that admits only the
+// identities of Gateways in the input. Admitting only the waypoint is the
+// legitimate purpose of a selector policy on pods behind a waypoint.
+func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
+	if !p.isAllow() || len(p.alternatives) == 0 {
+		return false
+	}
+	if l.gatewayServiceAccounts == nil {
+		l.gatewayServiceAccounts = map[string]bool{}
+		for _, g := range l.manifests.Mesh.Gateways {
+			l.gatewayServiceAccounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
+		}
+	}
+	for i := range p.alternatives {
+		if !slices.ContainsFunc(p.alternatives[i].Constraints, func(t dnf.Constraint) bool {
+			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 && allMatch(t.Values, func(v string) bool {
+				i := strings.Index(v, "/ns/")
+				return i >= 0 && l.gatewayServiceAccounts[v[i:]]
+			})
+		}) {
+			return false
+		}
+	}
+	return true
+}
+
+// hasFinding reports whether the given lint rule has a finding for p.
+func (l *linter) hasFinding(p *lintedPolicy, rule string) bool {
+	return l.reportedRulePolicyPairs[rule+" "+p.name()]
+}
+
+// checkTargetRefs checks that p's targetRefs have a supported kind and group
+// and refer to existing resources.
+func (l *linter) checkTargetRefs(p *lintedPolicy, existing map[string][]string) {
+	refs, base := p.Spec.GetTargetRefs(), "spec.targetRefs"
+	if ref := p.Spec.GetTargetRef(); ref != nil && len(refs) == 0 {
+		refs, base = []*typev1beta1.PolicyTargetReference{ref}, ""
+	}
+	for i, ref := range refs {
+		field := fmt.Sprintf("%s[%d]", base, i)
+		if base == "" {
+			field = "spec.targetRef"
+		}
+		o := istio.Object{Group: ref.GetGroup(), Kind: ref.GetKind(), Namespace: p.Namespace, Name: ref.GetName()}
+		groups := map[string]string{
+			"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
+		}
+		group, known := groups[o.Kind]
+		switch {
+		case isHTTPRouteRef(o):
+			l.reportHTTPRouteTarget(p, field+".kind")
+		case !known:
+			l.reportFinding(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind),
+				"target a Service, "+
+					"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
+		case o.Group != group && (o.Kind != "Service" || o.Group != "core"):
+			l.reportFinding(p, "target-kind", field+".group", fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
+				"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
+		default:
+			l.checkTargetExists(p, o, field, existing[o.Kind])
+		}
+	}
+}
+
+// targetNamesByKind returns the namespace/name of every Service, ServiceEntry
+// and Gateway in the input, grouped by kind.
+func (l *linter) targetNamesByKind() map[string][]string {
+	out := map[string][]string{}
+	for _, s := range l.manifests.Mesh.Services {
+		out[s.Kind] = append(out[s.Kind], s.Namespace+"/"+s.Name)
+	}
+	for _, g := range l.manifests.Mesh.Gateways {
+		out["Gateway"] = append(out["Gateway"], g.Namespace+"/"+g.Name)
+	}
+	return out
+}
+
+func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string, existing []string) {
+	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" &&
+		!l.mayBeDefinedElsewhere(o, existing) {
+		l.reportFinding(p, "target-missing", field+".name", text, hint)
+	}
+}
+
+// mayBeDefinedElsewhere reports whether the missing target o is likely to be
+// defined in another repository. This is the case if the input describes only
+// part of a mesh and none of the existing names resembles o's.
+func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
+	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
+		namespace, name, _ := strings.Cut(one, "/")
+		return name == o.Name || namespace == o.Namespace &&
+			(manifest.SuggestName(o.Name, []string{name}) != "" || strings.Contains(name, o.Name) ||
+				strings.Contains(o.Name, name))
+	})
+}
+
+// describeMissingTarget returns the message and hint for a target o that is not
+// in the input. It returns empty strings unless the input has another resource
+// of that kind in the same namespace or with the same name. Without such a
+// resource, the target is assumed to be defined in another repository.
+func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, existing []string) (text, hint string) {
+	if l.manifests.Service(o) != nil || o.Kind == "Gateway" && l.manifests.Gateway(o.Namespace, o.Name) != nil ||
+		!slices.ContainsFunc(existing, func(name string) bool {
+			return strings.HasPrefix(name, o.Namespace+"/") || strings.HasSuffix(name, "/"+o.Name)
+		}) {
+		return "", ""
+	}
+	const listed = 10 // enough to recognize the resources
+	names := existing[:min(len(existing), listed)]
+	if more := len(existing) - listed; more > 0 {
+		names = append(slices.Clone(names), fmt.Sprintf("%d more", more))
+	}
+	hint = "check the name; the input contains " + strings.Join(names, ", ")
+	for _, name := range existing {
+		if strings.HasSuffix(name, "/"+o.Name) {
+			// For AuthorizationPolicies, package istio reports this as
+			// target-other-namespace.
+			if kind == "AuthorizationPolicy" || l.mayShareNamespace(kind, policy, o) {
+				return "", ""
+			}
+			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
+				"namespace, so move the policy to the target's namespace", name)
+		}
+	}
+	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
+}
+
+// mayShareNamespace reports whether the policy with the given kind and name
+// could end up in the same namespace as its target o. An object without
+// metadata.namespace is created in the namespace that is passed to kubectl.
+func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
+	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
+}
+
+// targetsIngressGateway reports whether p targets a Gateway through which
+// requests enter the mesh and which therefore sees real client addresses. A
+// Gateway that is not in the input is assumed to be of this kind, because
+// policies for a waypoint usually target its Services.
+func (p *lintedPolicy) targetsIngressGateway() bool {
+	return len(p.targetRefs) > 0 &&
+		slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
+}
+
+// checkServices checks p against the ports of the Services that it targets.
+func (l *linter) checkServices(p *lintedPolicy) {
+	for i, ref := range p.targetRefs {
+		s := l.manifests.Service(ref)
+		if s == nil || slices.Contains(p.targetRefs[:i], ref) {
+			continue
+		}
+		l.checkServicePorts(p, s)
+		if !l.hasFinding(p, "l7-on-tcp-port") {
+			l.checkHTTPOnTCPPort(p, s)
+		}
+	}
+}
+
+// checkServicePorts reports ports in p that the Service s does not have.
+func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
+	if len(p.targetRefs) != 1 || len(s.Ports) == 0 {
+		return
+	}
+	var existing []string
+	for _, port := range s.Ports {
+		existing = append(existing, strconv.Itoa(int(port.Number)))
+	}
+	for _, t := range l.policyConstraints(p) {
+		if t.Attribute.Kind != dnf.Port {
+			continue
+		}
+		forEachValue(t, func(v, field string, not bool) {
+			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(existing, v) {
+				x := policyFieldValue{p, v, field, not, nil}
+				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
+					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
+					x.describeNeverMatchEffect())
+				if servicePort := l.servicePortFor(s, v); servicePort != "" {
+					x.reportWithReplacement(l, "port-not-of-service", text, servicePort)
+				} else {
+					x.reportFinding(l, "port-not-of-service", text, "use the Service port")
+				}
+			}
+		})
+	}
+}
+
+// servicePortFor returns the port of s that routes to podPort. It returns "" if
+// that port is unknown or ambiguous.
+func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
+	out := ""
+	for _, port := range s.Ports {
+		for _, w := range l.manifests.Workloads(s.Namespace) {
+			if len(s.Selector) == 0 || !maps.Equal(s.Selector, labelsInSelector(w.Labels, s.Selector)) ||
+				strconv.Itoa(int(l.manifests.PodPort(s.Object, port.Number, w))) != podPort {
+				continue
+			}
+			if as := strconv.Itoa(int(port.Number)); out == "" || out == as {
+				out = as
+			} else {
+				return ""
+			}
+		}
+	}
+	return out
+}
+
+// labelsInSelector returns the labels whose keys occur in selector.
+func labelsInSelector(labels, selector map[string]string) map[string]string {
+	out := maps.Clone(labels)
+	maps.DeleteFunc(out, func(name, _ string) bool { _, inSelector := selector[name]; return !inSelector })
+	return out
+}
+
+// checkHTTPOnTCPPort reports a rule of p that uses HTTP attributes and also
+// applies to a non-HTTP port of s.
+func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
+	for i := range p.alternatives {
+		a := &p.alternatives[i]
+		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
+		if http < 0 {
+			continue
+		}
+		var tcp []string
+		for _, port := range s.Ports {
+			if n := strconv.Itoa(int(port.Number)); !port.HTTP && canMatchPort(a, n) {
+				tcp = append(tcp, n)
+			}
+		}
+		if len(tcp) == 0 {
+			continue
+		}
+		t := &a.Constraints[http]
+		field := t.FieldPath
+		if len(t.Values) == 0 {
+			field = t.NotFieldPath
+		}
+		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated",
+			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
+		if p.isAllow() {
+			l.reportFinding(p, "l7-on-tcp-port", field, on+"; on that port the rule allows nothing, and connections are "+
+				"denied unless another policy allows them", "if the port serves HTTP, "+
+				"declare it (appProtocol: http); otherwise allow the port in a separate rule without HTTP attributes")
+		} else {
+			l.reportFinding(p, "l7-on-tcp-port", field, fmt.Sprintf("%s; on that port the rule is enforced without this "+
+				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
+				"connections than intended"}[p.isDeny() && len(a.Constraints) == 1]),
+				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
+					"(appProtocol: http) if it serves HTTP")
+		}
+		return
+	}
+}
+
+// canMatchPort reports whether a can match a request to port.
+func canMatchPort(a *dnf.RuleAlternative, port string) bool {
+	for _, t := range a.Constraints {
+		if t.Attribute.Kind == dnf.Port &&
+			(len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkClientAddresses reports rules that match on the client's IP address at a
+// waypoint, where that address is unreliable.
+func (l *linter) checkClientAddresses(p *lintedPolicy) {
+	if len(p.targetRefs) == 0 || p.targetsIngressGateway() {
+		// ztunnels, sidecars and gateways see the client's real address.
+		return
+	}
+	alreadyReported := l.hasFinding(p, "ip-at-waypoint")
+	for _, t := range l.policyConstraints(p) {
+		field := t.FieldPath
+		if len(t.Values) == 0 {
+			field = t.NotFieldPath
+		}
+		switch t.Attribute.Kind {
+		case dnf.SourceIP:
+			if alreadyReported {
+				continue
+			}
+			effect := "the rule matches no client and allows nothing"
+			if !p.isAllow() {
+				effect = "the rule matches no client and has no effect"
+			}
+			if len(t.Values) == 0 {
+				effect = "the exception never applies"
+			}
+			l.reportFinding(p, "ip-at-waypoint", field, fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
+				"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
+				"%s; gowaypoint uses the client pod's IP", t.Name, effect),
+				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
+					"policy with a selector, which ztunnel enforces")
+		case dnf.RemoteIP:
+			if source := field[:strings.LastIndexByte(field, '.')+
+				1]; slices.ContainsFunc(l.policyConstraints(p), func(o dnf.Constraint) bool {
+				return len(o.Values) > 0 && (o.FieldPath == source+"principals" || o.FieldPath == source+"serviceAccounts")
+			}) {
+				// The rule trusts X-Forwarded-For only from the listed
+				// identities.
+				continue
+			}
+			l.reportFinding(p, "forwarded-address", field, fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
+				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
+				t.Name),
+				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
+					"in GOWAYPOINT_TRUSTED_GATEWAYS")
+		}
+	}
+}
+
+// checkCustomAction checks the provider and the fields of a policy with action
+// CUSTOM.
+func (l *linter) checkCustomAction(p *lintedPolicy) {
+	if p.action() != securityv1beta1.AuthorizationPolicy_CUSTOM {
+		return
+	}
+	name := p.Spec.GetProvider().GetName()
+	if l.manifests.MeshConfig != nil && name != "" {
+		var existing []string
+		ok := false
+		for _, provider := range l.manifests.MeshConfig.GetExtensionProviders() {
+			if provider.GetEnvoyExtAuthzHttp() != nil || provider.GetEnvoyExtAuthzGrpc() != nil {
+				existing = append(existing, provider.GetName())
+				ok = ok || provider.GetName() == name
+			}
+		}
+		if !ok {
+			fix := "add an envoyExtAuthzHttp or envoyExtAuthzGrpc provider with this name to " +
+				"MeshConfig.extensionProviders"
+			if len(existing) > 0 {
+				fix = "use one of " + strings.Join(existing, ", ") + ", or add the provider to " +
+					"MeshConfig.extensionProviders"
+			}
+			text := fmt.Sprintf("external authorization provider %q is not defined, so all requests that match the "+
+				"rules are denied", name)
+			switch {
+			case len(l.manifests.MeshConfig.GetExtensionProviders()) == 0:
+				// The provider is usually added to MeshConfig when it is
+				// installed.
+			case len(l.manifests.UnbuiltKustomizations) > 0: // a kustomize patch may add the provider
+				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name",
+					"The input may be incomplete: "+text, fix)
+			default:
+				l.reportFinding(p, "custom-provider", "spec.provider.name", text, fix)
+			}
+		}
+	}
+	for _, t := range l.policyConstraints(p) {
+		if k := t.Attribute.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
+			field := t.FieldPath
+			if len(t.Values) == 0 {
+				field = t.NotFieldPath
+			}
+			l.reportFinding(p, "custom-field", field, fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
+				"rules are evaluated before the client is authenticated", t.Name),
+				"match on the operation, IP address or a header, and let the provider check the identity")
+		}
+	}
+}
+
+// checkProviderConflicts reports CUSTOM policies that apply to the same target
+// but use different providers.
+func (l *linter) checkProviderConflicts() {
+	by := map[string][]*lintedPolicy{} // by namespace
+	for _, p := range l.policies {
+		if p.action() == securityv1beta1.AuthorizationPolicy_CUSTOM && !p.dryRun {
+			by[p.Namespace] = append(by[p.Namespace], p)
+		}
+	}
+	root := l.manifests.RootNamespace()
+	for namespace, own := range by {
+		all := own
+		if namespace != root {
+			all = slices.Concat(own, by[root]) // mesh-wide policies apply here too
+		}
+		if !slices.ContainsFunc(all, func(o *lintedPolicy) bool {
+			return o.Spec.GetProvider().GetName() != all[0].Spec.GetProvider().GetName()
+		}) {
+			continue
+		}
+		for _, p := range own {
+			mine := p.Spec.GetProvider().GetName()
+			i := slices.IndexFunc(all, func(o *lintedPolicy) bool {
+				return o.Spec.GetProvider().GetName() != mine && (p.isWithinScopeOf(o) || o.isWithinScopeOf(p))
+			})
+			if i >= 0 {
+				l.reportFinding(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s uses provider %q for the same "+
+					"target, but this policy uses %q; unless istiod is configured to allow multiple providers, "+
+					"requests that match either policy are denied", all[i].name(),
+					all[i].Spec.GetProvider().GetName(), mine),
+					"use one provider per target, or set PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS on istiod")
+			}
+		}
+	}
+}
+
+// checkZtunnelTrustDomain reports cluster.local principals in a policy that
+// only ztunnel enforces, if the mesh has a different trust domain. Envoy
+// receives such principals expanded to all of the mesh's trust domains, but
+// ztunnel receives them as written.
+func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) {
+	domain := l.manifests.TrustDomains()[0]
+	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
+		return
+	}
+	for _, t := range l.policyConstraints(p) {
+		if canonicalFieldName(&t) != "principals" {
+			continue
+		}
+		forEachValue(t, func(value, field string, _ bool) {
+			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
+				x := policyFieldValue{p, value, field, false, nil}
+				x.reportWithReplacement(l, "foreign-domain-at-ztunnel",
+					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
+						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
+					domain+"/"+rest)
+			}
+		})
+	}
+}
+
+// isZtunnelOnly reports whether only ztunnel enforces p. If the policy's pods
+// are not in the input, the data plane mode of its Namespace decides.
+func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
+	if len(e.By) > 0 {
+		return !slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByZtunnel })
+	}
+	labels := p.Spec.GetSelector().GetMatchLabels()
+	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.manifests.RootNamespace() &&
+		len(l.manifests.Workloads(p.Namespace)) == 0 && l.manifests.NamespaceMode(p.Namespace) == istio.Ambient &&
+		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectsGateway(p.Namespace, labels)
+}
+
+// checkValidity validates the annotations of each policy and compiles the
+// policy for its target, as istiod would.
+func (l *linter) checkValidity() {
+	known := Rules()
+	for _, p := range l.policies {
+		if text, dry := p.Annotations[istio.DryRun]; dry {
+			if _, err := strconv.ParseBool(text); err != nil {
+				l.reportFinding(p, "dry-run-value", "metadata.annotations["+istio.DryRun+"]",
+					fmt.Sprintf("%q is not true or false, so "+
+						"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
+			}
+		}
+		for _, name := range p.disabledRules {
+			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
+				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]",
+					fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
+						"--rules\" to list the rules")
+			}
+		}
+		if p.hasErrorFinding {
+			continue // already has a more specific error
+		}
+		one := p.Policy.Policy
+		t := l.compileTarget()
+		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
+		// Waypoints do not enforce this policy, but the same API validation
+		// applies.
+		if (len(p.targetRefs) == 0 || isHTTPRouteRef(p.targetRefs[0])) && one.Spec != nil {
+			one.Spec = retargetToService(one.Spec, "any")
+			t.Objects = []istio.Object{{Kind: "Service", Namespace: p.Namespace, Name: "any"}}
+		} else if len(p.targetRefs) > 0 {
+			switch ref := p.targetRefs[0]; ref.Kind {
+			case "Gateway":
+				t.Gateway = ref
+			default:
+				t.Objects = []istio.Object{ref}
+			}
+		}
+		if l.manifests.MeshConfig != nil {
+			t.Providers = l.manifests.MeshConfig.GetExtensionProviders()
+		}
+		if _, err := istio.Compile([]istio.Policy{one}, t); err != nil {
+			for text := range strings.SplitSeq(err.Error(), "\n") {
+				text = strings.TrimPrefix(text, "AuthorizationPolicy "+p.name()+": ")
+				field, _, _ := strings.Cut(text, ": ")
+				l.reportFinding(p, "invalid", "spec."+field, text, "istiod rejects this policy; correct the field")
+			}
+		}
+	}
+}

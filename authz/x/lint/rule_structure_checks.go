@@ -1,0 +1,384 @@
+package lint
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+)
+
+// checkStructure checks how the rules of each policy are composed.
+func (l *linter) checkRuleStructure() {
+	for _, p := range l.policies {
+		rules := p.Spec.GetRules()
+		if len(rules) == 0 && !p.isAllow() {
+			l.reportFinding(p, "deny-without-rules", "spec",
+				fmt.Sprintf("a %s policy without rules matches no requests", p.action()), "use rules: [{}] to match "+
+					"every request")
+		}
+		l.checkAction(p)
+		l.checkSplitRules(p)
+		for i := range rules {
+			l.checkOnlyNegativeFields(p, i)
+		}
+		l.checkContradictions(p)
+	}
+	if !l.verifyingFix {
+		l.checkAdditiveAllows()
+	}
+}
+
+// checkAction reports an AUDIT policy, and a policy whose name suggests DENY
+// while its action defaults to ALLOW.
+func (l *linter) checkAction(p *lintedPolicy) {
+	switch {
+	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
+		l.reportFinding(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only flags matching "+
+			"requests for auditing, which has no effect unless an access log filter selects flagged requests",
+			"to try out a policy, use the istio.io/dry-run annotation")
+	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.nameImpliesDeny() && !p.HasField("spec.action"):
+		l.reportFinding(p, "name-says-deny", "spec", "the name suggests a DENY policy, but action is not set and defaults "+
+			"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
+			"the policy")
+	}
+}
+
+// nameImpliesDeny reports whether p's name suggests that the requests matching
+// its rules are denied. It returns false for names such as deny-all-but-web and
+// deny-unauthenticated, which describe the requests that the rules do not
+// match.
+func (p *lintedPolicy) nameImpliesDeny() bool {
+	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
+	has := func(some string) bool {
+		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
+	}
+	negative := slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
+		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
+	})
+	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return ruleSections(r) == ""
+	})
+	return has("deny block forbid reject") && (negative || everything ||
+		!has("allow except but unless only other others rest default all non not no without cross external outside "+
+			"unauthenticated unauthorized unauthorised anonymous unknown"))
+}
+
+// checkSplitRules reports a rule that an extra YAML dash has probably split in
+// two. The symptom is a pair of adjacent rules that have none of the sections
+// from, to and when in common.
+func (l *linter) checkSplitRules(p *lintedPolicy) {
+	rules := p.Spec.GetRules()
+	for i := 0; i+1 < len(rules); i++ {
+		first, second := ruleSections(rules[i]), ruleSections(rules[i+1])
+		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
+			return slices.Contains(strings.Fields(first), part)
+		}) {
+			continue
+		}
+		if p.isAllow() && (isPublicEndpointRule(rules[i]) || isPublicEndpointRule(rules[i+1])) {
+			// One rule admits a client and the other exposes public endpoints.
+			continue
+		}
+		if p.HasComment(fmt.Sprintf("spec.rules[%d]", i+1)) {
+			// A rule that has its own comment is meant to be separate.
+			continue
+		}
+		l.reportFinding(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
+			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
+				p.describePartialRule(first), i+1, p.describePartialRule(second)),
+			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
+				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
+	}
+}
+
+// publicPathPattern matches paths that are usually open to all clients, such as
+// probes, logins and resources that browsers fetch automatically.
+var publicPathPattern = regexp.MustCompile(
+	`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
+		`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
+		`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
+
+// scrapePorts lists the ports of Istio's probes and metrics and the usual ports
+// of Prometheus exporters. Their clients are rarely in the mesh.
+const metricsAndProbePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
+
+// isPublicEndpointRule reports whether r has only to entries, each of which
+// covers mostly public paths, only scrape ports, or CORS preflight requests.
+// Browsers send preflight requests without a token.
+func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
+	if len(r.GetFrom()) > 0 || len(r.GetWhen()) > 0 || len(r.GetTo()) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(r.GetTo(), func(to *securityv1beta1.Rule_To) bool {
+		paths := to.GetOperation().GetPaths()
+		if slices.Equal(to.GetOperation().GetMethods(), []string{"OPTIONS"}) {
+			return false
+		}
+		if ports := to.GetOperation().GetPorts(); len(paths) == 0 && len(ports) > 0 {
+			return !allMatch(ports, func(port string) bool {
+				return slices.Contains(strings.Fields(metricsAndProbePorts), port)
+			})
+		}
+		known := 0
+		for _, path := range paths {
+			if path == "/" || publicPathPattern.MatchString(path) {
+				known++
+			}
+		}
+		return 2*known <= len(paths)
+	})
+}
+
+// describePartialRule returns a message fragment that describes the effect of a
+// rule of p that has only the sections listed in parts.
+func (p *lintedPolicy) describePartialRule(parts string) string {
+	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
+	if !p.isAllow() && !p.isDeny() {
+		verb = "matches"
+	}
+	switch parts {
+	case "from":
+		return "has only \"from\", so it " + verb + " every request from these clients"
+	case "to":
+		return "has only \"to\", so it " + verb + " these operations for every client"
+	case "when":
+		return "has only \"when\", so it " + verb + " every request that meets these conditions"
+	case "from to":
+		return "has no \"when\", so it " + verb + " these requests unconditionally"
+	}
+	return "has only " + strings.ReplaceAll(parts, " ", " and ") + ", so it " + verb + " matching requests without " +
+		"checking the conditions of the other rule"
+}
+
+// ruleSections returns which of "from", "to" and "when" r has, separated by
+// spaces.
+func ruleSections(r *securityv1beta1.Rule) string {
+	var out []string
+	if len(r.GetFrom()) > 0 {
+		out = append(out, "from")
+	}
+	if len(r.GetTo()) > 0 {
+		out = append(out, "to")
+	}
+	if len(r.GetWhen()) > 0 {
+		out = append(out, "when")
+	}
+	return strings.Join(out, " ")
+}
+
+// checkOnlyExceptions reports rule i of an ALLOW policy if one of its
+// alternatives has only negative fields.
+func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
+	if !p.isAllow() {
+		return
+	}
+	for _, a := range p.alternatives {
+		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
+			func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
+			// Negating "*" requires that the token or header is absent, which
+			// counts as a positive condition.
+			continue
+		}
+		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !p.hasRulesForExcludedValues(&t) }) {
+			continue
+		}
+		var names []string
+		for _, t := range a.Constraints {
+			name := t.NotFieldPath[strings.LastIndexByte(t.NotFieldPath, '.')+1:]
+			if name == "notValues" {
+				name += " of " + t.Name
+			}
+			names = append(names, name)
+		}
+		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotFieldPath,
+			fmt.Sprintf("the rule has only negative fields (%s), so "+
+				"it allows all other requests from any client", strings.Join(names, ", ")),
+			"list the requests to allow, or use a DENY policy for the exceptions")
+		return
+	}
+}
+
+// hasRulesForExceptions reports whether every value that t excludes is listed
+// as a positive value elsewhere in p. If so, the author has considered both
+// cases.
+func (p *lintedPolicy) hasRulesForExcludedValues(t *dnf.Constraint) bool {
+	return allMatch(t.NotValues, func(v string) bool {
+		return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
+			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
+				return o.Attribute == t.Attribute && slices.Contains(o.Values, v)
+			})
+		})
+	})
+}
+
+// checkContradictions reports the alternatives of p that no request can match.
+func (l *linter) checkContradictions(p *lintedPolicy) {
+	pr := newRuleRelationProver(l.compileTarget())
+	for i := range p.alternatives {
+		a := &p.alternatives[i]
+		if reason, field := pr.findContradiction(a); reason != "" {
+			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
+				p.describeNeverMatchEffect()), "remove one of the conflicting "+
+				"conditions, or the whole rule")
+		}
+	}
+}
+
+// findContradiction returns the reason why no request can match a, and the
+// field that causes it. It returns empty strings if it finds no contradiction.
+func (pr ruleRelationProver) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		if len(t.Values) == 0 {
+			continue
+		}
+		for j := range a.Constraints {
+			o := &a.Constraints[j]
+			if o.Attribute != t.Attribute {
+				continue
+			}
+			excluded := allMatch(t.Values, func(v string) bool {
+				return anyMatch(o.NotValues, func(n string) bool {
+					return sameValueSyntax(t, o, a, a) && pr.valueCovers(o, n, t, v, a.Policy().Namespace) ||
+						pr.isValueExcluded(t, o, a, n, v)
+				})
+			})
+			if excluded && (isSingleValued(t.Attribute) || i == j) && len(o.NotValues) > 0 {
+				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoteList(t.Values),
+					negativeFieldName(o)), o.NotFieldPath
+			}
+			if j > i && len(o.Values) > 0 && isSingleValued(t.Attribute) && pr.constraintsDisjoint(t, o, a) {
+				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoteList(t.Values), o.Name,
+					quoteList(o.Values)), o.FieldPath
+			}
+		}
+	}
+	return "", ""
+}
+
+func negativeFieldName(t *dnf.Constraint) string {
+	return t.NotFieldPath[strings.LastIndexByte(t.NotFieldPath, '.')+1:]
+}
+
+// isValueExcluded reports whether the exact value v of t is excluded by the
+// negated value n of o, which may be a different field. For example,
+// notNamespaces can exclude a principal.
+func (pr ruleRelationProver) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAlternative, n, v string) bool {
+	r := pr.requestsForExactValue(t, v)
+	if r == nil {
+		return false
+	}
+	only := *o
+	only.Values, only.NotValues = []string{n}, nil
+	return pr.countMatchingRequests(only, a, r) == len(r)
+}
+
+// constraintsDisjoint reports whether no attribute value matches the positive
+// values of both t and o.
+func (pr ruleRelationProver) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.RuleAlternative) bool {
+	return allMatch(t.Values, func(v string) bool {
+		return allMatch(o.Values, func(w string) bool {
+			if r := pr.requestsForExactValue(t, v); r != nil {
+				return pr.countMatchingRequests(dnf.Constraint{Name: o.Name, Attribute: o.Attribute, Values: []string{w}},
+					a, r) == 0
+			}
+			if r := pr.requestsForExactValue(o, w); r != nil {
+				return pr.countMatchingRequests(dnf.Constraint{Name: t.Name, Attribute: t.Attribute, Values: []string{v}},
+					a, r) == 0
+			}
+			return sameValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+		})
+	})
+}
+
+// checkDuplicateValues reports values that are covered by another value in the
+// same list.
+func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, values []string, field string) {
+	if len(values) < 2 {
+		return
+	}
+	var index patternIndex
+	places := map[patternKey][]int{}
+	for i, v := range values {
+		if own, ok := index.add(d, v); ok {
+			places[own] = append(places[own], i)
+		}
+	}
+	for i, v := range values {
+		by := len(values) // index of the first value that covers v
+		index.forEachCoveringKey(d, v, func(k patternKey) {
+			for _, j := range places[k] {
+				if j >= by {
+					break
+				}
+				if i != j && patternCovers(d, values[j], v) && (i > j || !patternCovers(d, v, values[j])) {
+					by = j
+				}
+			}
+		})
+		if by == len(values) {
+			continue
+		}
+		text := fmt.Sprintf("%q is already covered by %q", v, values[by])
+		if v == values[by] {
+			text = fmt.Sprintf("%q is listed twice", v)
+		}
+		at := fmt.Sprintf("%s[%d]", field, i)
+		l.proposeEdit(l.reportFinding(p, "duplicate-value", at, text, "check whether the value is needed"), p, at)
+	}
+}
+
+// checkAdditiveAllows reports pairs of ALLOW policies for the same target in
+// which one restricts only the clients and the other only the operations.
+func (l *linter) checkAdditiveAllows() {
+	const listed = 5 // maximum findings per policy
+	only := map[*policyGroup]map[string][]*lintedPolicy{}
+	for _, p := range l.policies {
+		mine := p.onlyFromOrToSection()
+		if !p.isAllow() || p.dryRun || mine == "" {
+			continue
+		}
+		theirs := map[string]string{"from": "to", "to": "from"}[mine]
+		reportCount := 0
+		for _, list := range l.enclosingPolicyGroups(p, p.actionKey) {
+			if only[list] == nil {
+				only[list] = map[string][]*lintedPolicy{}
+				for _, o := range list.policies {
+					only[list][o.onlyFromOrToSection()] = append(only[list][o.onlyFromOrToSection()], o)
+				}
+			}
+			for _, o := range only[list][theirs] {
+				if reportCount == listed || o.inputOrder >= p.inputOrder {
+					break
+				}
+				if !p.isWithinScopeOf(o) {
+					continue
+				}
+				reportCount++
+				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
+					"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
+					p.describePartialRule(theirs)),
+					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
+			}
+		}
+	}
+}
+
+// soleSection returns "from" or "to" if every rule of p has only that section.
+// Otherwise it returns "".
+func (p *lintedPolicy) onlyFromOrToSection() string {
+	out := ""
+	for _, r := range p.Spec.GetRules() {
+		switch has := ruleSections(r); {
+		case has != "from" && has != "to", out != "" && out != has:
+			return ""
+		default:
+			out = has
+		}
+	}
+	return out
+}

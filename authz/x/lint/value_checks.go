@@ -1,0 +1,391 @@
+package lint
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+)
+
+// checkValues checks the individual values and value lists of every policy.
+func (l *linter) checkValues() {
+	for _, p := range l.policies {
+		for _, t := range l.policyConstraints(p) {
+			forEachValue(t, func(v, field string, not bool) {
+				others := t.Values
+				if not {
+					others = t.NotValues
+				}
+				l.checkValue(t, policyFieldValue{p, v, field, not, others})
+			})
+			l.checkDuplicateValues(p, t.Attribute, t.Values, t.FieldPath)
+			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotFieldPath)
+			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
+			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotFieldPath)
+			l.checkConstraint(p, t)
+		}
+	}
+}
+
+func (l *linter) checkValue(t dnf.Constraint, x policyFieldValue) {
+	if x.value == "" {
+		return // reported by checkValidity
+	}
+	switch t.Name {
+	case "principals", "source.principal":
+		l.checkPrincipal(x)
+	case "namespaces", "source.namespace":
+		l.checkNamespace(x)
+	case "serviceAccounts", "source.serviceAccount":
+		l.checkServiceAccount(x)
+	case "requestPrincipals", "request.auth.principal":
+		l.checkRequestPrincipal(x)
+	}
+	switch t.Attribute.Kind {
+	case dnf.Method:
+		l.checkMethod(x)
+	case dnf.Path:
+		l.checkPath(x)
+	case dnf.Host:
+		l.checkHost(x)
+	case dnf.Port:
+		l.checkPort(x)
+	case dnf.Header, dnf.Claim, dnf.ServerName:
+		l.checkInnerWildcard(x)
+	}
+}
+
+// A fieldValue is one value in a policy, together with its field path and the
+// list that contains it.
+type policyFieldValue struct {
+	policy           *lintedPolicy
+	value            string
+	fieldPath        string
+	negated          bool // in a negative field such as notPaths
+	valuesInSameList []string
+}
+
+func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool {
+	return l.reportFinding(x.policy, rule, x.fieldPath, text, hint)
+}
+
+// reportWithReplacement reports x and proposes replacing it with values.
+func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
+	edit := Edit{x.fieldPath, values}
+	l.proposeEdit(x.reportFinding(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
+		x.policy, x.fieldPath, values...)
+}
+
+// consequence returns a message fragment that describes the effect if x never
+// matches.
+func (x policyFieldValue) describeNeverMatchEffect() string {
+	if x.negated {
+		return "so the exception has no effect"
+	}
+	switch {
+	case x.policy.isAllow():
+		return "so this value allows nothing"
+	case x.policy.isDeny():
+		return "so this value denies nothing"
+	}
+	return "so this value has no effect"
+}
+
+// checkInnerWildcard reports a * that is matched literally because it is in the
+// middle of x or is its second wildcard. Only namespaces support inner
+// wildcards. It returns true if x has such a *.
+func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
+	v := x.value
+	inner := strings.TrimSuffix(strings.TrimPrefix(v, "*"), "*")
+	both := len(v) > 1 && strings.HasPrefix(v, "*") && strings.HasSuffix(v, "*")
+	if strings.Contains(v, "{*}") || strings.Contains(v, "{**}") || !strings.Contains(inner, "*") && !both {
+		return false
+	}
+	if anyMatch(x.valuesInSameList, func(o string) bool {
+		return o != v && strings.HasSuffix(o, "*") && strings.HasPrefix(v, strings.TrimSuffix(o, "*"))
+	}) {
+		// Another value already has the intended effect, which
+		// checkDuplicateValues reports.
+		return true
+	}
+	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
+		x.describeNeverMatchEffect())
+	if both {
+		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v,
+			x.describeNeverMatchEffect())
+	}
+	if as := wildcardsToTemplate(v); as != "" {
+		x.reportWithReplacement(l, "middle-wildcard", text, as)
+	} else {
+		x.reportFinding(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
+	}
+	return true
+}
+
+// wildcardsToTemplate converts a path whose wildcards are whole segments, such
+// as /a/*/b or /a/**, to a path template. It returns "" if there is no
+// equivalent template, for example if a wildcard is only part of a segment.
+func wildcardsToTemplate(v string) string {
+	if !strings.HasPrefix(v, "/") {
+		return ""
+	}
+	segments := strings.Split(v, "/")
+	for i, s := range segments {
+		switch {
+		case !strings.Contains(s, "*"):
+		case strings.Trim(s, "*") != "":
+			return ""
+		case i == len(segments)-1, s == "**" && !strings.Contains(strings.Join(segments[i+1:], "/"), "*"):
+			segments[i] = "{**}"
+		case s == "**":
+			return "" // {**} must be the last operator
+		default:
+			segments[i] = "{*}"
+		}
+	}
+	return strings.Join(segments, "/")
+}
+
+// namePattern matches a Kubernetes name that may contain wildcards.
+var kubernetesNamePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
+
+func (l *linter) checkPrincipal(x policyFieldValue) {
+	v := x.value
+	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeNeverMatchEffect())
+	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" +
+		x.policy.Namespace + "/sa/web"
+	parts := strings.Split(v, "/")
+	_, address := parseCIDR(v)
+	switch {
+	case address:
+		x.reportFinding(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeNeverMatchEffect()),
+			"move it to ipBlocks")
+		return
+	case strings.HasPrefix(v, "spiffe://"):
+		x.reportWithReplacement(l, "principal-form",
+			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.describeNeverMatchEffect()),
+			strings.TrimPrefix(v, "spiffe://"))
+		return
+	case v == "*":
+		return
+	case strings.HasPrefix(v, "system:serviceaccount:"):
+		if f := strings.Split(v, ":"); len(f) == 4 {
+			x.reportWithReplacement(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
+		} else {
+			x.reportFinding(l, "principal-form", never, form)
+		}
+		return
+	case l.checkInnerWildcard(x):
+		return
+	}
+	if strings.HasPrefix(v, "*") {
+		if !strings.HasPrefix(v, "*/") {
+			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q also matches other service accounts with the same suffix, "+
+				"such as %s", v, "x"+v[1:]),
+				"use the full principal, or at least a full segment: */sa/<service account>")
+		} else if strings.HasPrefix(v, "*/sa/") {
+			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q matches a service account with this name in any namespace, "+
+				"so anyone who can create a namespace can obtain a matching identity", v),
+				"include the namespace: cluster.local/ns/<namespace>"+v[1:])
+		}
+		return
+	}
+	if strings.HasSuffix(v, "*") {
+		switch {
+		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
+			x.reportWithReplacement(l, "principal-form", never, l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
+		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
+			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v),
+				"to match a single namespace, "+
+					"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
+		default:
+			l.checkTrustDomain(x, parts[0])
+		}
+		return
+	}
+	switch {
+	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" &&
+		kubernetesNamePattern.MatchString(parts[2]) && kubernetesNamePattern.MatchString(parts[4]):
+		l.checkTrustDomain(x, parts[0])
+	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
+		x.reportWithReplacement(l, "principal-form", never, "cluster.local/"+v)
+	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
+		x.reportWithReplacement(l, "principal-form", never, "cluster.local"+v)
+	case len(parts) == 2 && kubernetesNamePattern.MatchString(parts[0]) && kubernetesNamePattern.MatchString(parts[1]):
+		x.reportFinding(l, "principal-form", never,
+			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
+	case len(parts) == 1 && kubernetesNamePattern.MatchString(v):
+		x.reportFinding(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
+			"cluster.local/ns/%s/sa/%s", x.policy.Namespace, v))
+	default:
+		x.reportFinding(l, "principal-form", never, form)
+	}
+}
+
+// checkTrustDomain reports a principal whose domain is neither the mesh's trust
+// domain nor one of its aliases. It does nothing unless MeshConfig specifies
+// the trust domain.
+func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
+	v := x.value
+	known := l.manifests.TrustDomains()
+	if l.manifests.MeshConfig.GetTrustDomain() == "" || slices.Contains(known, domain) || strings.Contains(domain, "*") {
+		return
+	}
+	if domain == "cluster.local" {
+		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
+			x.reportWithReplacement(l, "trust-domain",
+				fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
+					"only in a full principal, not in a prefix, %s", v, known[0], x.describeNeverMatchEffect()),
+				known[0]+strings.TrimPrefix(v, domain))
+		}
+		return
+	}
+	x.reportFinding(l, "trust-domain", fmt.Sprintf("%q is outside the mesh's trust domains (%s), so only clients from "+
+		"another mesh can match", v, strings.Join(known, ", ")),
+		"use cluster.local, which is an alias for the mesh's trust domain; if the value names a former trust domain "+
+			"of this mesh, add that domain to MeshConfig.trustDomainAliases")
+}
+
+func (l *linter) checkNamespace(x policyFieldValue) {
+	v := x.value
+	parts := strings.Split(v, "/")
+	switch {
+	case !kubernetesNamePattern.MatchString(v):
+		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeNeverMatchEffect())
+		switch {
+		case len(parts) == 2 && parts[0] == "ns":
+			x.reportWithReplacement(l, "name-form", text, parts[1])
+		case len(parts) == 5 && parts[1] == "ns":
+			x.reportFinding(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
+				"namespace, use "+parts[2])
+		default:
+			x.reportFinding(l, "name-form", text, "use only the namespace name")
+		}
+	case v != "*" && strings.Contains(v, "*"):
+		x.reportFinding(l, "wide-namespace", fmt.Sprintf("%q matches every namespace that fits the pattern, including ones "+
+			"created later", v),
+			"list the namespaces by name, unless only administrators can create namespaces")
+	}
+}
+
+func (l *linter) checkServiceAccount(x policyFieldValue) {
+	v := x.value
+	parts := strings.Split(v, "/")
+	if len(parts) <= 2 && !strings.Contains(v, "*") && kubernetesNamePattern.MatchString(parts[0]) &&
+		kubernetesNamePattern.MatchString(parts[len(parts)-1]) {
+		return
+	}
+	hint := "use <service account> for one in namespace " + x.policy.Namespace + ", or <namespace>/<service account>"
+	if strings.Contains(v, "*") {
+		hint = "wildcards are not allowed here; use namespaces, or principals such as cluster.local/ns/<namespace>/*"
+	}
+	text := fmt.Sprintf("%q is not a valid service account", v)
+	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" &&
+		parts[3] == "sa" {
+		x.reportWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
+	} else {
+		x.reportFinding(l, "name-form", text, hint)
+	}
+}
+
+func (l *linter) checkRequestPrincipal(x policyFieldValue) {
+	v := x.value
+	if v == "*" || l.checkInnerWildcard(x) || strings.Contains(v, "/") {
+		return
+	}
+	if strings.HasPrefix(v, "*") || strings.HasSuffix(v, "*") {
+		return // any issuer or any subject
+	}
+	x.reportFinding(l, "request-principal-form", fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
+		"empty subject, %s", v, v, x.describeNeverMatchEffect()),
+		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
+}
+
+// standardMethods lists the HTTP methods of RFC 9110, RFC 5789 and WebDAV,
+// which account for nearly all traffic.
+const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE " +
+	"LOCK UNLOCK REPORT SEARCH QUERY PURGE "
+
+// grpcMethodPattern matches a gRPC service and method, such as shop.Stock/List
+// or /shop.Stock/*.
+var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
+
+func (l *linter) checkMethod(x policyFieldValue) {
+	v := x.value
+	upper := strings.ToUpper(v)
+	switch {
+	case l.checkInnerWildcard(x), strings.Contains(v, "*") && !grpcMethodPattern.MatchString(v):
+	case grpcMethodPattern.MatchString(v):
+		x.reportFinding(l, "method-form", fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
+			"POST, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
+	case strings.ContainsAny(v, " ,|/"):
+		x.reportFinding(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.describeNeverMatchEffect()),
+			"list each method as a "+
+				"separate value")
+	case v != upper:
+		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
+			fmt.Sprintf("%q: methods are case-sensitive before "+
+				"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
+				x.describeNeverMatchEffect()), "replace with "+upper), x.policy, x.fieldPath, upper)
+	case !strings.Contains(standardMethods, " "+v+" "):
+		l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
+			fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
+	}
+}
+
+func (l *linter) checkPort(x policyFieldValue) {
+	v := x.value
+	n, err := strconv.ParseUint(v, 10, 16)
+	switch {
+	case err != nil && strings.ContainsAny(v, "-,:"):
+		x.reportFinding(l, "port-form", fmt.Sprintf("invalid port %q: ranges and lists are not supported", v),
+			"list each port as a separate value")
+	case err != nil:
+		x.reportFinding(l, "port-form", fmt.Sprintf("%q is not a port number; port names are not supported", v),
+			"use the port number that "+
+				"clients connect to, in quotes")
+	case n == 0:
+		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeNeverMatchEffect(),
+			"use the port number that clients "+
+				"connect to")
+	}
+}
+
+// checkIPRanges checks a list of CIDR ranges for host bits and for a /0 range
+// that covers only one IP family.
+func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values []string, field string) {
+	if d.Kind != dnf.SourceIP && d.Kind != dnf.RemoteIP && d.Kind != dnf.DestinationIP {
+		return
+	}
+	all4, all6 := -1, -1
+	for i, v := range values {
+		prefix, err := netip.ParsePrefix(v)
+		if err != nil {
+			continue
+		}
+		if prefix.Masked() != prefix {
+			x := policyFieldValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
+			x.reportWithReplacement(l, "range-form",
+				fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
+					"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
+				prefix.Masked().String())
+		}
+		if prefix.Bits() == 0 {
+			if prefix.Addr().Is4() {
+				all4 = i
+			} else {
+				all6 = i
+			}
+		}
+	}
+	if (all4 >= 0) != (all6 >= 0) {
+		other := map[bool]string{true: "::/0", false: "0.0.0.0/0"}[all4 >= 0]
+		l.reportFinding(p, "all-addresses", fmt.Sprintf("%s[%d]", field, max(all4, all6)), "this range covers only one IP "+
+			"family (IPv4 or IPv6)", "add "+other+" to match every address")
+	}
+}

@@ -1,0 +1,114 @@
+package manifest
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// A callerIndex holds the data needed to relate observed traffic to the input.
+type observedTrafficIndex struct {
+	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
+	serviceEntriesByHost map[string][]istio.Object
+	cronJobs             []CronJob
+}
+
+// A CronJob is a caller that runs on a schedule.
+type CronJob struct {
+	Namespace, Name, ServiceAccount string
+	// Schedule is in cron syntax, as written.
+	Schedule string
+}
+
+// addCaller records the addresses of a Pod or the schedule of a CronJob.
+func (c *observedTrafficIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
+	if o.Kind == "CronJob" {
+		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
+			c.cronJobs = append(c.cronJobs,
+				CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
+		}
+	}
+	// A pod on the host network shares its address, and a finished pod's
+	// address may have been reused.
+	status := o.node.memberValue("status")
+	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" ||
+		phase == "Failed" {
+		return
+	}
+	addresses := []string{status.stringField("podIP")}
+	for _, item := range status.memberValue("podIPs").elements() {
+		addresses = append(addresses, item.stringField("ip"))
+	}
+	for _, text := range addresses {
+		ip, err := netip.ParseAddr(text)
+		if err != nil {
+			continue // The pod has no address yet.
+		}
+		if c.podsByIP == nil {
+			c.podsByIP = map[netip.Addr]*parsedWorkload{}
+		}
+		if other, ok := c.podsByIP[ip]; !ok {
+			c.podsByIP[ip] = &w
+		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
+			c.podsByIP[ip] = nil
+		}
+	}
+}
+
+func (c *observedTrafficIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+	if c.serviceEntriesByHost == nil {
+		c.serviceEntriesByHost = map[string][]istio.Object{}
+	}
+	for _, host := range hosts {
+		if host = strings.ToLower(host); !slices.Contains(c.serviceEntriesByHost[host], serviceEntry) {
+			c.serviceEntriesByHost[host] = append(c.serviceEntriesByHost[host], serviceEntry)
+		}
+	}
+}
+
+// Principal returns the identity of a service account in the format used in
+// policies.
+func (s *Set) Principal(namespace, serviceAccount string) string {
+	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
+}
+
+// WaypointPrincipal returns the identity of a waypoint in the format used in
+// policies.
+func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
+	account := waypoint.Name
+	if g := s.Gateway(waypoint.Namespace, waypoint.Name); g != nil {
+		account = cmp.Or(g.ServiceAccount, account)
+	}
+	return s.Principal(waypoint.Namespace, account)
+}
+
+// PrincipalAt returns the identity of the Pod with the given address. It
+// returns "" if the input has no such Pod, has several, or shows that it is not
+// in the mesh.
+func (s *Set) PrincipalForIP(address netip.Addr) string {
+	w := s.meshDetails.trafficIndex.podsByIP[address.Unmap()]
+	if w == nil || s.meshDetails.dataplaneMode(w) == istio.NotInMesh {
+		return ""
+	}
+	return s.Principal(w.Namespace, w.ServiceAccount)
+}
+
+// ServiceEntryFor returns the ServiceEntry that declares host. If several do,
+// the one in the given namespace is preferred. It returns false if there is
+// none or if the choice is ambiguous.
+func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
+	all := s.meshDetails.trafficIndex.serviceEntriesByHost[host]
+	if len(all) > 1 {
+		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
+	}
+	if len(all) != 1 {
+		return istio.Object{}, false
+	}
+	return all[0], true
+}
+
+// CronJobs returns the CronJobs of the input that are not suspended.
+func (s *Set) CronJobs() []CronJob { return s.meshDetails.trafficIndex.cronJobs }

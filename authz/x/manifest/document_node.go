@@ -1,0 +1,188 @@
+package manifest
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+)
+
+// A node is a parsed YAML or JSON value with its line number. Both formats are
+// parsed into nodes so that the rest of the package handles only one
+// representation.
+type documentNode struct { // 80 bytes; large inputs have millions
+	line          int
+	kind          nodeKind
+	isBlockScalar bool   // the text starts on the next line
+	hasComment    bool   // list item preceded by a comment
+	scalarText    string // string value, or JSON number or boolean
+	members       []objectMember
+	listItems     []*documentNode
+}
+
+// originalText returns a number or boolean as it was spelled in the input. If
+// that spelling differs from the JSON form, the parser stores it as the name of
+// the node's only member.
+func (n *documentNode) originalText() string {
+	if (n.kind == kindNumber || n.kind == kindBool) && len(n.members) > 0 {
+		return n.members[0].name
+	}
+	return n.scalarText
+}
+
+type objectMember struct {
+	name  string
+	line  int
+	value *documentNode
+}
+
+type nodeKind uint8
+
+const (
+	kindNull nodeKind = iota
+	kindString
+	kindNumber
+	kindBool
+	kindObject
+	kindList
+)
+
+func (k nodeKind) String() string {
+	return [...]string{"null", "a string", "a number", "a boolean", "an object", "a list"}[k]
+}
+
+// get returns the value of the named member, or nil if n is not an object or
+// has no such member.
+func (n *documentNode) memberValue(name string) *documentNode {
+	if n == nil {
+		return nil
+	}
+	for i := range n.members {
+		if n.members[i].name == name {
+			return n.members[i].value
+		}
+	}
+	return nil
+}
+
+// elements returns the items of the list n, or nil if n is not a list.
+func (n *documentNode) elements() []*documentNode {
+	if n == nil {
+		return nil
+	}
+	return n.listItems
+}
+
+// stringField returns the value of the named member, or "" if the member is
+// missing or is not a string.
+func (n *documentNode) stringField(name string) string {
+	if v := n.memberValue(name); v != nil && v.kind == kindString {
+		return v.scalarText
+	}
+	return ""
+}
+
+// lineOf returns the line of the deepest element of path that exists in n. A
+// path has the form spec.rules[0].to or
+// metadata.labels[app.kubernetes.io/name].
+func (n *documentNode) lineOfPath(path string) int {
+	line, _ := n.findLine(path)
+	return line
+}
+
+// findLine is like lineOf but also reports whether the whole path exists.
+func (n *documentNode) findLine(path string) (line int, exists bool) {
+	line = n.line
+	for n != nil && path != "" {
+		var step string
+		if path[0] == '[' {
+			end := strings.IndexByte(path, ']')
+			if end < 0 {
+				break
+			}
+			step, path = path[1:end], path[end+1:]
+		} else {
+			end := strings.IndexAny(path, ".[")
+			if end < 0 {
+				end = len(path)
+			}
+			step, path = path[:end], path[end:]
+		}
+		path = strings.TrimPrefix(path, ".")
+		next, at := n.childAndLine(step)
+		if next != nil {
+			line = at
+		}
+		n = next
+	}
+	return line, n != nil && path == ""
+}
+
+// valueAt returns the value at path, such as spec.rules[0], or nil if there is
+// none. The names in path must not contain dots or brackets.
+func (n *documentNode) valueAtPath(path string) *documentNode {
+	for _, step := range strings.FieldsFunc(path, func(c rune) bool { return c == '.' || c == '[' || c == ']' }) {
+		if n != nil {
+			n, _ = n.childAndLine(step)
+		}
+	}
+	return n
+}
+
+func (n *documentNode) childAndLine(step string) (*documentNode, int) {
+	if n.kind == kindList {
+		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(n.listItems) {
+			return n.listItems[i], n.listItems[i].line
+		}
+		return nil, 0
+	}
+	for i := range n.members {
+		if n.members[i].name == step {
+			return n.members[i].value, n.members[i].line
+		}
+	}
+	return nil, 0
+}
+
+// toJSON returns the JSON encoding of n.
+func (n *documentNode) toJSON() []byte { return n.appendJSON(nil) }
+
+func (n *documentNode) appendJSON(b []byte) []byte {
+	switch n.kind {
+	case kindString:
+		return appendJSONString(b, n.scalarText)
+	case kindNumber, kindBool:
+		return append(b, n.scalarText...)
+	case kindObject:
+		b = append(b, '{')
+		for i := range n.members {
+			if i > 0 {
+				b = append(b, ',')
+			}
+			b = append(appendJSONString(b, n.members[i].name), ':')
+			b = n.members[i].value.appendJSON(b)
+		}
+		return append(b, '}')
+	case kindList:
+		b = append(b, '[')
+		for i, item := range n.listItems {
+			if i > 0 {
+				b = append(b, ',')
+			}
+			b = item.appendJSON(b)
+		}
+		return append(b, ']')
+	}
+	return append(b, "null"...)
+}
+
+func appendJSONString(b []byte, s string) []byte {
+	// Fast path: nothing to escape.
+	if !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }) {
+		return append(append(append(b, '"'), s...), '"')
+	}
+	text, err := json.Marshal(s)
+	if err != nil { // unreachable: strings always marshal
+		return append(b, `""`...)
+	}
+	return append(b, text...)
+}

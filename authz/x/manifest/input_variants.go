@@ -1,0 +1,242 @@
+package manifest
+
+import (
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A repository can define one object differently in several overlays, examples
+// or exercises. Only one of these definitions is applied at a time, so each is
+// loaded into a separate Set, together with all objects that do not conflict
+// with it.
+
+// A Variant is a subset of the input that has only one definition of each
+// object.
+type InputVariant struct {
+	// Dir is the directory or file that identifies the variant. It is empty if
+	// the input has no conflicting definitions.
+	Dir string
+	// IsBuiltOverlay is true if the variant is the output of the kustomization
+	// in Dir.
+	IsBuiltOverlay bool
+	*Set
+}
+
+// maxVariants limits the number of variants, each of which requires reading the
+// input again.
+const maxVariants = 30
+
+// LoadVariants is like [Load] but accepts an input with conflicting definitions
+// of policies, Gateways or MeshConfigs. It returns one Set per variant, such
+// that every definition is in at least one of them. If dir is not empty, it
+// returns only the variant in that directory. It is an error if there are more
+// than 30 variants or if one file has conflicting definitions.
+func LoadVariants(paths []string, o Options, dir string) ([]InputVariant, error) {
+	if overlay := findOverlay(paths, dir); overlay != "" && o.Kustomize != nil {
+		set, err := loadOverlay(paths, o, overlay)
+		return []InputVariant{{overlay, true, set}}, err
+	}
+	all, err := loadConflictingVariants(paths, o, dir)
+	if err != nil || !o.BuildOverlays || o.Kustomize == nil || dir != "" {
+		return all, err
+	}
+	done := map[string]bool{}
+	for _, v := range all {
+		for _, overlay := range v.policyOverlays {
+			// Load already builds a directory that was named explicitly, if it
+			// can.
+			if done[overlay] || slices.Contains(paths, overlay) {
+				continue
+			}
+			done[overlay] = true
+			// Otherwise the overlay stays in UnbuiltKustomizations, about which
+			// users are warned.
+			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.policyOverlays) == 0 {
+				all = append(all, InputVariant{overlay, true, set})
+			}
+		}
+	}
+	// The patches of a built overlay, and of its bases and components, are
+	// covered by its variant.
+	covered := map[string]bool{}
+	for _, v := range all {
+		if v.IsBuiltOverlay {
+			maps.Copy(covered, loadKustomizeSources(v.Dir).visitedDirs)
+		}
+	}
+	for _, v := range all {
+		v.SkippedInputs = slices.DeleteFunc(v.SkippedInputs, func(k SkippedInput) bool {
+			return k.kustomizationDir != "" && covered[filepath.Clean(k.kustomizationDir)]
+		})
+	}
+	return all, nil
+}
+
+// findOverlay returns the directory within paths that dir identifies, either by
+// its full path or relative to one of paths. It returns "" unless that
+// directory has a kustomization that patches policies.
+func findOverlay(paths []string, dir string) string {
+	for _, path := range paths {
+		for _, overlay := range []string{filepath.Join(path, dir), dir} {
+			within, err := filepath.Rel(path, overlay)
+			if dir == "" || err != nil || !filepath.IsLocal(within) {
+				continue
+			}
+			if merged, others := policyPatches(overlay); len(merged)+len(others) > 0 {
+				return filepath.Clean(overlay)
+			}
+		}
+	}
+	return ""
+}
+
+// loadOverlay loads the output of the kustomization in overlay instead of the
+// input path that contains it. All other input paths are loaded unchanged.
+func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
+	others := slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+		within, err := filepath.Rel(path, overlay)
+		// Standard input can be read only once.
+		return path == "-" && o.BuildOverlays || err == nil && filepath.IsLocal(within)
+	})
+	return Load(append(others, overlay), o)
+}
+
+func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVariant, error) {
+	set, err := Load(paths, o)
+	v := variantLoader{conflictingDirPairs: map[[2]string]bool{}}
+	if err == nil { // no conflicts, so there is one variant
+		return []InputVariant{{Set: set}}, nil
+	}
+	if !v.recordConflicts(err) {
+		return nil, err
+	}
+	if o.Cache == nil {
+		o.Cache = NewParseCache()
+	}
+	var out []InputVariant
+	done := map[string]bool{}
+	for {
+		first := dir // if dir is set, the loop runs once
+		for _, f := range v.dirs {
+			if dir == "" && !done[f] {
+				first = f
+				break
+			}
+		}
+		if first == "" || dir != "" && len(out) > 0 {
+			return out, nil
+		}
+		// Also match by path suffix, so that one name works for two checkouts
+		// of a repository.
+		if first = filepath.Clean(first); dir != "" {
+			if i := slices.IndexFunc(v.dirs, func(f string) bool {
+				return strings.HasSuffix(f, string(filepath.Separator)+first)
+			}); i >= 0 {
+				first = v.dirs[i]
+			}
+		}
+		if !slices.Contains(v.dirs, first) {
+			return nil, &UnknownVariantError{first, slices.Sorted(slices.Values(v.dirs))}
+		}
+		set, taken, err := v.load(paths, o, first)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range taken {
+			done[f] = true
+		}
+		if out = append(out, InputVariant{Dir: first, Set: set}); len(out) > maxVariants {
+			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
+				"resources; run the command on each directory separately")
+		}
+	}
+}
+
+// An UnknownVariantError reports that the chosen directory does not contain a
+// variant.
+type UnknownVariantError struct {
+	Dir string
+	// KnownDirs lists the directories that can be chosen.
+	KnownDirs []string
+}
+
+func (e *UnknownVariantError) Error() string {
+	return "the input has no overlay or environment in " + e.Dir + "; " +
+		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
+}
+
+// A variantLoader tracks which directories have conflicting definitions and
+// loads compatible combinations of them.
+type variantLoader struct {
+	dirs                []string // in input order
+	conflictingDirPairs map[[2]string]bool
+}
+
+// recordConflicts records the pairs of conflicting directories that err
+// reports. It returns false if err includes any other problem, or a conflict
+// within a single file.
+func (v *variantLoader) recordConflicts(err error) bool {
+	var all Errors
+	if !errors.As(err, &all) {
+		return false
+	}
+	for _, e := range all {
+		if e.conflictingFile == "" || e.conflictingFile == e.File {
+			return false
+		}
+		a, b := divergingPrefixes(e.conflictingFile, e.File)
+		for _, f := range []string{a, b} {
+			if !slices.Contains(v.dirs, f) {
+				v.dirs = append(v.dirs, f)
+			}
+		}
+		v.conflictingDirPairs[[2]string{a, b}], v.conflictingDirPairs[[2]string{b, a}] = true, true
+	}
+	return true
+}
+
+// divergingPrefixes returns the paths a and b up to and including the first
+// element in which they differ.
+func divergingPrefixes(a, b string) (string, string) {
+	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
+		strings.Split(filepath.Clean(b), string(filepath.Separator))
+	n := 0
+	for n < len(x)-1 && n < len(y)-1 && x[n] == y[n] {
+		n++
+	}
+	join := func(s []string) string { return strings.Join(s[:n+1], string(filepath.Separator)) }
+	return join(x), join(y)
+}
+
+// load loads the variant identified by first, together with every directory
+// that is compatible with it. It also returns the list of directories that it
+// included.
+func (v *variantLoader) load(paths []string, o Options, first string) (*Set, []string, error) {
+	for {
+		taken, left := []string{first}, map[string]bool{}
+		for _, f := range v.dirs {
+			switch {
+			case f == first:
+			case slices.ContainsFunc(taken, func(t string) bool { return v.conflictingDirPairs[[2]string{t, f}] }):
+				left[f] = true
+			default:
+				taken = append(taken, f)
+			}
+		}
+		with := o
+		with.Exclude = slices.Concat(o.Exclude, slices.Sorted(maps.Keys(left)))
+		known := len(v.conflictingDirPairs)
+		set, err := Load(paths, with)
+		if err == nil {
+			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes, func(f string) bool { return left[f] })
+			return set, taken, nil
+		}
+		// Without a new conflict, the variants cannot be separated.
+		if !v.recordConflicts(err) || len(v.conflictingDirPairs) == known {
+			return nil, nil, err
+		}
+	}
+}

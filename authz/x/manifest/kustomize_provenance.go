@@ -1,0 +1,179 @@
+package manifest
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Line numbers in the output of a kustomization do not correspond to any file
+// that a user can edit. Built policies are therefore located by the source
+// files and patches from which they were generated.
+
+// kustomizeSources holds the policies and patches in the files that a
+// kustomization includes, directly or through other kustomizations.
+type kustomizeSources struct {
+	objects map[string][]*parsedDocument // by kind/name
+	patches map[string][]*parsedDocument // by kind/name, in application order
+	// opaquePatches holds the locations of policy patches that are inline in a
+	// kustomization or are lists of JSON patch operations.
+	opaquePatches []SourceLocation
+	visitedDirs   map[string]bool
+}
+
+func loadKustomizeSources(dir string) *kustomizeSources {
+	w := &kustomizeSources{
+		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{}, visitedDirs: map[string]bool{},
+	}
+	w.addDir(dir)
+	return w
+}
+
+func (w *kustomizeSources) addDir(dir string) {
+	if dir = filepath.Clean(dir); w.visitedDirs[dir] {
+		return
+	}
+	w.visitedDirs[dir] = true
+	n, _ := findKustomization(dir)
+	for _, field := range []string{"resources", "bases", "components"} {
+		for _, e := range n.memberValue(field).elements() {
+			path := filepath.Join(dir, e.scalarText)
+			if info, err := os.Stat(path); err == nil && info.IsDir() {
+				w.addDir(path)
+				continue
+			}
+			for _, d := range policiesInFile(path) {
+				w.objects[d.kindAndName()] = append(w.objects[d.kindAndName()], d)
+			}
+		}
+	}
+	merged, others := policyPatches(dir)
+	for _, d := range merged {
+		w.patches[d.kindAndName()] = append(w.patches[d.kindAndName()], d)
+	}
+	w.opaquePatches = append(w.opaquePatches, others...)
+}
+
+func (d *parsedDocument) kindAndName() string {
+	return d.stringField("kind") + "/" + d.memberValue("metadata").stringField("name")
+}
+
+// policiesIn returns the policies in the file at path. It returns nil if the
+// file cannot be read; the kustomize build reports that error.
+func policiesInFile(path string) []*parsedDocument {
+	if info, err := os.Stat(path); err != nil || info.Size() > maxInputBytes || !isManifest(path) {
+		return nil
+	}
+	data, err := os.ReadFile(path)
+	if err != nil || !policyKindPattern.Match(data) {
+		return nil
+	}
+	var out []*parsedDocument
+	for _, d := range parseSource(SourceFile{Name: path, Data: data}).documents {
+		if isPolicyKind(d.stringField("kind")) {
+			out = append(out, &d)
+		}
+	}
+	return out
+}
+
+// policyPatches returns the policy patches of the kustomization in dir: the
+// documents of its merge patch files, and the locations of all other patches.
+func policyPatches(dir string) (merged []*parsedDocument, others []SourceLocation) {
+	n, file := findKustomization(dir)
+	for _, field := range patchFields {
+		for _, patch := range n.memberValue(field).elements() {
+			path, at := patchFile(patch), SourceLocation{File: file, DocumentNumber: 1, Line: patch.line}
+			var found []*parsedDocument
+			if path != "" {
+				found = policiesInFile(filepath.Join(dir, path))
+			}
+			if path != "" && patch.kind != kindString {
+				at = SourceLocation{File: filepath.Join(dir, path), DocumentNumber: 1, Line: 1}
+			}
+			if merged = append(merged, found...); found == nil &&
+				(isPolicyKind(patch.memberValue("target").stringField("kind")) ||
+					policyKindPattern.MatchString(patch.stringField("patch")+patch.scalarText)) {
+				others = append(others, at)
+			}
+		}
+	}
+	return merged, others
+}
+
+// A provenance records the sources from which a kustomization built one policy.
+type kustomizeProvenance struct {
+	builtPolicy    *documentNode
+	baseAndPatches []*parsedDocument // the base object, then its patches
+	opaquePatches  []SourceLocation
+}
+
+// findProvenance finds the source object from which o was built. It matches by
+// kind and name, allowing for a prefix or suffix that the kustomization added
+// to the name. It returns nil if there is no match.
+func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
+	if r.kustomizeSources == nil {
+		return nil
+	}
+	all := r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name]
+	// Try the longest substring first.
+	for size := len(o.Metadata.Name) - 1; all == nil && size > 0; size-- {
+		for from := 0; from+size <= len(o.Metadata.Name); from++ {
+			all = append(all, r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
+		}
+	}
+	if all == nil {
+		return nil
+	}
+	// Several namespaces may have an object with this name.
+	for _, like := range []func(*parsedDocument) bool{
+		func(d *parsedDocument) bool {
+			return d.memberValue("metadata").stringField("namespace") == o.Metadata.Namespace
+		},
+		func(d *parsedDocument) bool { return sameValue(d.memberValue("spec"), o.Spec) },
+	} {
+		if some := slices.DeleteFunc(slices.Clone(all), func(d *parsedDocument) bool { return !like(d) }); len(some) > 0 {
+			all = some
+		}
+	}
+	return &kustomizeProvenance{
+		o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].kindAndName()]...), r.kustomizeSources.opaquePatches,
+	}
+}
+
+// placeToEdit returns the location of field in the last layer that has its
+// built value. If no layer has that value, it returns the location of the patch
+// that most likely set it.
+func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
+	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
+	found := built == nil || !strings.HasPrefix(field, "spec.")
+	for _, d := range slices.Backward(w.baseAndPatches) {
+		if !found && sameValue(d.valueAtPath(field), built) {
+			by, found = d, true
+		}
+	}
+	if !found && len(w.opaquePatches) > 0 {
+		return w.opaquePatches[len(w.opaquePatches)-1]
+	}
+	return by.fieldLocation(field)
+}
+
+func (d *parsedDocument) fieldLocation(field string) SourceLocation {
+	p := d.location
+	p.Line = d.lineOfPath(field)
+	return p
+}
+
+// sameValue reports whether a and b are equal, ignoring the order of object
+// members, which kustomize sorts.
+func sameValue(a, b *documentNode) bool {
+	switch {
+	case a == nil || b == nil || a.kind != b.kind:
+		return a == b
+	case a.kind == kindObject:
+		return len(a.members) == len(b.members) &&
+			!slices.ContainsFunc(a.members, func(m objectMember) bool { return !sameValue(m.value, b.memberValue(m.name)) })
+	}
+	return a.scalarText == b.scalarText && slices.EqualFunc(a.listItems, b.listItems, sameValue)
+}

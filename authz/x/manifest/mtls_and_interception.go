@@ -1,0 +1,157 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// The modes of a PeerAuthentication.
+const (
+	MTLSPermissive = "PERMISSIVE"
+	MTLSStrict     = "STRICT"
+	MTLSDisable    = "DISABLE"
+)
+
+// MTLS is a mutual TLS mode together with the resource that sets it.
+type MTLSSetting struct {
+	Mode string
+	// Origin names the PeerAuthentication that sets the mode. It is empty for
+	// the mesh's default.
+	PeerAuthenticationName string
+}
+
+// peerAuthentication holds the mutual TLS settings of a PeerAuthentication.
+type peerAuthentication struct {
+	name      string
+	selector  labels
+	mode      string
+	portModes map[string]string
+}
+
+func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNode) {
+	namespace, spec := r.namespaceOf(n), n.memberValue("spec")
+	p := peerAuthentication{
+		name: "PeerAuthentication " + namespace + "/" + n.memberValue("metadata").stringField("name") + " (" +
+			at.String() + ")",
+		selector:  stringMap(spec.memberValue("selector").memberValue("matchLabels")),
+		mode:      spec.memberValue("mtls").stringField("mode"),
+		portModes: map[string]string{},
+	}
+	if literalOrEmpty(namespace) == "" && r.options.SkipUnreadableInput {
+		r.recordSkipped(SkippedInput{
+			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders,
+		}, n.toJSON())
+		return
+	}
+	// Istio ignores port-level settings without a selector.
+	if ports := spec.memberValue("portLevelMtls"); ports != nil && len(p.selector) > 0 {
+		for _, m := range ports.members {
+			p.portModes[m.name] = m.value.stringField("mode")
+		}
+	}
+	if r.set.peerAuthentications == nil {
+		r.set.peerAuthentications = map[string][]peerAuthentication{}
+	}
+	r.set.peerAuthentications[namespace] = append(r.set.peerAuthentications[namespace], p)
+}
+
+// MTLSModes returns the mutual TLS modes that a port of the workload w may
+// have. There is more than one if port is 0 (unknown) and the workload's ports
+// have different modes, or if several PeerAuthentications compete. In the
+// latter case Istio uses the oldest, which cannot be determined from files.
+func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
+	modes := []MTLSSetting{{Mode: MTLSPermissive}}
+	for _, level := range []struct {
+		namespace string
+		selects   bool
+	}{{s.RootNamespace(), false}, {w.Namespace, false}, {w.Namespace, true}} {
+		var next []MTLSSetting
+		for _, p := range s.peerAuthentications[level.namespace] {
+			if len(p.selector) > 0 == level.selects && matchesSelector(p.selector, w.Labels) {
+				next = append(next, p.possibleModes(port, modes)...)
+			}
+		}
+		if next != nil {
+			slices.SortStableFunc(next, func(a, b MTLSSetting) int { return cmp.Compare(a.Mode, b.Mode) })
+			modes = slices.CompactFunc(next, func(a, b MTLSSetting) bool { return a.Mode == b.Mode })
+		}
+	}
+	return modes
+}
+
+// possibleModes returns the modes that p allows for port, given the modes
+// inherited from the enclosing scope.
+func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
+	resolve := func(mode string, inherited []MTLSSetting) []MTLSSetting {
+		switch mode {
+		case "", "UNSET":
+			return slices.Clone(inherited)
+		case MTLSPermissive, MTLSStrict, MTLSDisable:
+			return []MTLSSetting{{mode, p.name}}
+		}
+		// The value is a placeholder or a typo, so any mode is possible.
+		return []MTLSSetting{{MTLSPermissive, p.name}, {MTLSStrict, p.name}, {MTLSDisable, p.name}}
+	}
+	own := resolve(p.mode, inherited)
+	if port != 0 {
+		return resolve(p.portModes[strconv.Itoa(int(port))], own)
+	}
+	all := slices.Clone(own)
+	for _, mode := range p.portModes {
+		all = append(all, resolve(mode, own)...)
+	}
+	return all
+}
+
+// Annotations that select the ports that a sidecar intercepts.
+const (
+	annotationIncludeInbound  = "traffic.sidecar.istio.io/includeInboundPorts"
+	annotationExcludeInbound  = "traffic.sidecar.istio.io/excludeInboundPorts"
+	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
+)
+
+// savePodAnnotations saves the pod annotations before resolveMesh discards
+// them.
+func (r *manifestReader) savePodAnnotations() {
+	r.set.podAnnotations = map[istio.Object]labels{}
+	for i := range r.set.meshDetails.workloads {
+		if w := &r.set.meshDetails.workloads[i]; len(w.annotations) > 0 {
+			r.set.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
+		}
+	}
+}
+
+// SidecarBypassAnnotation returns the name of the annotation that makes inbound
+// connections to port bypass the sidecar of w, or "" if there is none. If port
+// is 0, it returns an annotation that does so for some port.
+func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
+	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
+	// The exclusions apply only if all ports are included.
+	if included, ok := annotations[annotationIncludeInbound]; ok && strings.TrimSpace(included) != "*" {
+		if PortListContains(included, port) {
+			return ""
+		}
+		return annotationIncludeInbound
+	}
+	if excluded := annotations[annotationExcludeInbound]; PortListContains(excluded, port) || port == 0 && excluded != "" {
+		return annotationExcludeInbound
+	}
+	return ""
+}
+
+// ExcludedOutboundPorts returns the comma-separated destination ports for which
+// the workload's connections bypass its own sidecar.
+func (s *Set) ExcludedOutboundPorts(w *istio.Workload) string {
+	return s.podAnnotations[workloadObject(w.Namespace, w.Name)][annotationExcludeOutbound]
+}
+
+// ListsPort reports whether a comma-separated list contains the port.
+func PortListContains(list string, port uint16) bool {
+	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool {
+		return strings.TrimSpace(item) == strconv.Itoa(int(port))
+	})
+}

@@ -1,0 +1,108 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Targets returns the Services, ServiceEntries and Gateways in the input,
+// followed by the objects that policies refer to in targetRefs.
+func (s *Set) Targets() []istio.Object {
+	var out []istio.Object
+	for i := range s.Mesh.Services {
+		out = append(out, s.Mesh.Services[i].Object)
+	}
+	for i := range s.Mesh.Gateways {
+		out = append(out, istio.Object{
+			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Mesh.Gateways[i].Namespace,
+			Name: s.Mesh.Gateways[i].Name,
+		})
+	}
+	return append(out, s.referencedTargets()...)
+}
+
+// HasKind reports whether the input has an object of the given kind in
+// namespace. The kind must be Service, ServiceEntry or Gateway.
+func (s *Set) HasKindInNamespace(kind, namespace string) bool {
+	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
+		return o.Kind == kind && o.Namespace == namespace
+	}) ||
+		kind == "Gateway" &&
+			slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace })
+}
+
+// HasWorkloadPolicies reports whether any policy has no targetRefs and
+// therefore applies to pods.
+func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicies) > 0 }
+
+// HasNamespace reports whether the input defines the named namespace or has a
+// workload, policy or target in it.
+func (s *Set) HasNamespace(name string) bool {
+	return s.meshDetails.hasNamespace(name) ||
+		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
+		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
+}
+
+// LacksNamespace reports whether the input has an object with the given kind
+// and name that does not specify a namespace. Such an object is assumed to be
+// in "default", but kubectl could apply it to any namespace. The kind
+// "Workload" with an empty name matches any workload.
+func (s *Set) HasObjectWithoutNamespace(kind, name string) bool {
+	return s.objectsWithoutNamespace[kind+"/"+name]
+}
+
+// HasAuthentication reports whether any RequestAuthentication applies to t.
+func (s *Set) HasAuthentication(t *Target) bool { return len(s.AuthenticationsFor(t)) > 0 }
+
+// SuggestName returns the element of known that name is probably a misspelling
+// of, or "" if no element is similar enough.
+func SuggestName(name string, knownNames []string) string {
+	best, distance := "", len(name)/3+1 // about one typo per three letters
+	for _, k := range knownNames {
+		if strings.EqualFold(strings.ReplaceAll(k, "_", ""), strings.ReplaceAll(name, "_", "")) ||
+			k == name+"s" || name == k+"s" {
+			return k
+		}
+		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || d == distance && best == "" {
+			best, distance = k, d
+		}
+	}
+	return best
+}
+
+// ClosestName returns the element of known with the smallest edit distance to
+// name. It panics if known is empty.
+func ClosestName(name string, knownNames []string) string {
+	return slices.MinFunc(knownNames, func(a, b string) int {
+		return cmp.Compare(editDistance(name, a), editDistance(name, b))
+	})
+}
+
+// editDistance returns the number of insertions, deletions, substitutions and
+// transpositions of adjacent bytes needed to turn a into b.
+func editDistance(a, b string) int {
+	rows := make([][]int, len(a)+1)
+	for i := range rows {
+		rows[i] = make([]int, len(b)+1)
+		rows[i][0] = i
+	}
+	for j := range rows[0] {
+		rows[0][j] = j
+	}
+	for i := 1; i <= len(a); i++ {
+		for j := 1; j <= len(b); j++ {
+			cost := 1
+			if a[i-1] == b[j-1] {
+				cost = 0
+			}
+			rows[i][j] = slices.Min([]int{rows[i-1][j] + 1, rows[i][j-1] + 1, rows[i-1][j-1] + cost})
+			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				rows[i][j] = min(rows[i][j], rows[i-2][j-2]+1)
+			}
+		}
+	}
+	return rows[len(a)][len(b)]
+}

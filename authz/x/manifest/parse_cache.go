@@ -1,0 +1,65 @@
+package manifest
+
+import (
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// A Cache holds parsed input for reuse between inputs that are mostly
+// identical, such as two revisions of a repository. Its contents are shared by
+// the resulting Sets and must not be modified.
+type ParseCache struct {
+	mu           sync.Mutex
+	files        map[string]parsedFile // keyed by file content
+	decodedSpecs map[*documentNode]proto.Message
+}
+
+// NewCache returns an empty Cache.
+func NewParseCache() *ParseCache {
+	return &ParseCache{files: map[string]parsedFile{}, decodedSpecs: map[*documentNode]proto.Message{}}
+}
+
+// parse parses s, or returns the cached result for a file with the same content
+// under any name. A nil Cache caches nothing.
+func (c *ParseCache) parse(s SourceFile) parsedFile {
+	if c == nil {
+		return parseSource(s)
+	}
+	c.mu.Lock()
+	known, ok := c.files[string(s.Data)]
+	c.mu.Unlock()
+	if ok {
+		out := parsedFile{documents: make([]parsedDocument, len(known.documents))}
+		for i, d := range known.documents {
+			d.location.File = s.Name
+			out.documents[i] = d
+		}
+		return out
+	}
+	out := parseSource(s)
+	if len(out.errors) == 0 { // errors also depend on the file name
+		c.mu.Lock()
+		c.files[string(s.Data)] = parsedFile{documents: out.documents}
+		c.mu.Unlock()
+	}
+	return out
+}
+
+// cachedSpec returns the message that was previously decoded from n. If there
+// is none, it calls decode to fill in into and returns that. Only messages that
+// decode successfully are cached. Their nodes are then emptied, because in a
+// large directory they would take up half of the cache.
+func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, into M, decode func(M) bool) M {
+	if c == nil || n == nil {
+		decode(into)
+		return into
+	}
+	if known, ok := c.decodedSpecs[n].(M); ok {
+		return known
+	}
+	if decode(into) {
+		c.decodedSpecs[n], n.members = into, nil
+	}
+	return into
+}

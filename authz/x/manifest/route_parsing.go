@@ -1,0 +1,296 @@
+package manifest
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// routingKindReaders maps the group and kind of each routing resource to the
+// function that reads it. Errors in these resources are ignored because they do
+// not affect policies.
+var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n *documentNode){
+	"networking.istio.io/VirtualService":  (*manifestReader).readVirtualService,
+	"networking.istio.io/Gateway":         (*manifestReader).readClassicGateway,
+	"gateway.networking.k8s.io/HTTPRoute": (*manifestReader).readHTTPRoute,
+}
+
+// readClassicGateway reads an Istio Gateway object, which selects gateway pods
+// by label.
+func (r *manifestReader) readClassicGateway(_ SourceLocation, n *documentNode) {
+	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
+		r.set.meshDetails.classicGatewaySelectors = append(r.set.meshDetails.classicGatewaySelectors, selector)
+	}
+}
+
+func stringMap(n *documentNode) map[string]string {
+	out := map[string]string{}
+	if n != nil {
+		for _, m := range n.members {
+			if m.value != nil && m.value.kind == kindString {
+				out[m.name] = m.value.scalarText
+			}
+		}
+	}
+	return out
+}
+
+func stringList(n *documentNode) []string {
+	var out []string
+	for _, item := range n.elements() {
+		if item.kind == kindString {
+			out = append(out, item.scalarText)
+		}
+	}
+	return out
+}
+
+func (r *manifestReader) namespaceOf(n *documentNode) string {
+	if namespace := n.memberValue("metadata").stringField("namespace"); namespace != "" {
+		return namespace
+	}
+	return r.options.Namespace
+}
+
+func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) {
+	namespace, spec := r.namespaceOf(n), n.memberValue("spec")
+	name := fmt.Sprintf("VirtualService %s/%s", namespace, n.memberValue("metadata").stringField("name"))
+	var gateways []string
+	mesh := false
+	for _, g := range stringList(spec.memberValue("gateways")) {
+		if g == "mesh" {
+			mesh = true
+			continue
+		}
+		if !strings.Contains(g, "/") {
+			g = namespace + "/" + g
+		}
+		gateways = append(gateways, g)
+	}
+	competing := new([]routeMatch)
+	for _, one := range spec.memberValue("http").elements() {
+		matches := virtualServiceMatches(one.memberValue("match").elements(), len(*competing))
+		*competing = append(*competing, matches...)
+		rewrite := one.memberValue("rewrite")
+		if rewrite == nil {
+			continue
+		}
+		route := RewriteRoute{
+			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")), newHost: rewrite.stringField("authority"),
+			Gateways: gateways, matches: matches, competingMatches: competing,
+		}
+		route.Line = rewrite.line
+		route.rewrite.prefix = rewrite.stringField("uri")
+		if regex := rewrite.memberValue("uriRegexRewrite"); regex != nil {
+			route.rewrite.pattern, _ = regexp.Compile(
+				regex.stringField("match")) //nolint:errcheck // an invalid pattern rewrites nothing
+			route.rewrite.substitution = backreferencePattern.ReplaceAllString(regex.stringField("rewrite"), "$${$1}")
+		}
+		for _, to := range one.memberValue("route").elements() {
+			route.Destinations = append(route.Destinations,
+				serviceForHost(to.memberValue("destination").stringField("host"), namespace))
+		}
+		r.addRoute(route, mesh)
+	}
+}
+
+// virtualServiceMatches reads the match conditions of a VirtualService rule.
+// The first match that applies wins, so the matches are ranked after the
+// precedingCount matches of earlier rules.
+func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch {
+	if len(all) == 0 {
+		all = []*documentNode{{}}
+	}
+	var out []routeMatch
+	for i, m := range all {
+		match := routeMatch{
+			path: parseStringMatch(m.memberValue("uri")), method: parseStringMatch(m.memberValue("method")),
+			host: parseStringMatch(m.memberValue("authority")), precedenceRank: [6]int{precedingCount + i},
+		}
+		for _, field := range m.members {
+			switch field.name {
+			case "uri", "method", "authority", "name", "statPrefix":
+			case "ignoreUriCase":
+				match.path.ignoreCase = field.value.scalarText == "true"
+			case "headers", "withoutHeaders":
+				for _, h := range field.value.members {
+					match.headers = append(match.headers,
+						headerOrParamMatch{h.name, parseStringMatch(h.value), field.name == "withoutHeaders"})
+				}
+			case "queryParams":
+				for _, p := range field.value.members {
+					match.queryParams = append(match.queryParams,
+						headerOrParamMatch{name: p.name, stringMatch: parseStringMatch(p.value)})
+				}
+			default:
+				match.hasUnknownConditions = true
+			}
+		}
+		out = append(out, match)
+	}
+	return out
+}
+
+// backreferencePattern matches an RE2 backreference such as \1.
+var backreferencePattern = regexp.MustCompile(`\\(\d)`)
+
+// addRoute stores a route under each of its destinations, unless the route
+// rewrites nothing. If mesh is true and the route also has gateways, a separate
+// copy is stored for traffic within the mesh.
+func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
+	if len(one.Destinations) == 0 || one.newHost == "" && one.rewrite == (pathRewrite{}) {
+		return
+	}
+	forMesh := one
+	forMesh.Gateways = nil
+	for i, to := range one.Destinations {
+		if slices.Contains(one.Destinations[:i], to) {
+			continue
+		}
+		r.set.meshDetails.routes[to] = append(r.set.meshDetails.routes[to], &one)
+		if mesh && len(one.Gateways) > 0 {
+			r.set.meshDetails.routes[to] = append(r.set.meshDetails.routes[to], &forMesh)
+		}
+	}
+}
+
+func parseStringMatch(n *documentNode) stringMatch {
+	return stringMatch{
+		exact: n.stringField("exact"), prefix: n.stringField("prefix"), regex: compileAnchoredRegexp(n.stringField("regex")),
+	}
+}
+
+// compileAnchored compiles expression so that it must match a whole string, as
+// in Envoy. It returns nil if expression is empty or invalid.
+func compileAnchoredRegexp(expression string) *regexp.Regexp {
+	if expression == "" {
+		return nil
+	}
+	out, _ := regexp.Compile("^(?:" + expression + ")$") //nolint:errcheck // an invalid pattern matches everything
+	return out
+}
+
+// serviceForHost returns the Service that host refers to from namespace. The
+// host can have the form cart, cart.shop or cart.shop.svc.cluster.local.
+func serviceForHost(host, namespace string) istio.Object {
+	parts := strings.Split(host, ".")
+	if len(parts) > 1 {
+		namespace = parts[1]
+	}
+	return istio.Object{Kind: "Service", Namespace: namespace, Name: parts[0]}
+}
+
+func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
+	namespace, spec := r.namespaceOf(n), n.memberValue("spec")
+	name := fmt.Sprintf("HTTPRoute %s/%s", namespace, n.memberValue("metadata").stringField("name"))
+	in := func(n *documentNode, name string) string {
+		if own := n.stringField("namespace"); own != "" {
+			return own + "/" + name
+		}
+		return namespace + "/" + name
+	}
+	var gateways []string
+	var parents []istio.Object // Service parents, for mesh traffic
+	for _, parent := range spec.memberValue("parentRefs").elements() {
+		if kind := parent.stringField("kind"); kind == "" || kind == "Gateway" {
+			gateways = append(gateways, in(parent, parent.stringField("name")))
+		} else {
+			of, service, _ := strings.Cut(in(parent, parent.stringField("name")), "/")
+			parents = append(parents, istio.Object{Kind: "Service", Namespace: of, Name: service})
+		}
+	}
+	// The rules of all routes with the same parents and hostnames compete with
+	// each other.
+	table := fmt.Sprint(gateways, parents, stringList(spec.memberValue("hostnames")))
+	if r.set.meshDetails.routeMatchesByParent[table] == nil {
+		r.set.meshDetails.routeMatchesByParent[table] = new([]routeMatch)
+	}
+	competing := r.set.meshDetails.routeMatchesByParent[table]
+	for _, rule := range spec.memberValue("rules").elements() {
+		matches := httpRouteMatches(rule.memberValue("matches").elements(), len(*competing))
+		*competing = append(*competing, matches...)
+		for _, filter := range rule.memberValue("filters").elements() {
+			rewrite := filter.memberValue("urlRewrite")
+			if filter.stringField("type") != "URLRewrite" || rewrite == nil {
+				continue
+			}
+			route := RewriteRoute{
+				Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hostnames")),
+				newHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
+				competingMatches: competing,
+			}
+			route.Line = filter.line
+			route.rewrite = pathRewrite{
+				fullPath: rewrite.memberValue("path").stringField("replaceFullPath"),
+				prefix:   rewrite.memberValue("path").stringField("replacePrefixMatch"), segmentPrefix: true,
+			}
+			if route.rewrite.fullPath+route.rewrite.prefix == "" {
+				route.rewrite = pathRewrite{}
+			}
+			for _, to := range rule.memberValue("backendRefs").elements() {
+				service, backend, _ := strings.Cut(in(to, to.stringField("name")), "/")
+				route.Destinations = append(route.Destinations,
+					istio.Object{Kind: "Service", Namespace: service, Name: backend})
+			}
+			if route.Destinations == nil {
+				route.Destinations = parents
+			}
+			r.addRoute(route, len(parents) > 0)
+		}
+	}
+}
+
+// httpRouteMatches reads the match conditions of an HTTPRoute rule that follows
+// precedingCount other matches. They are ranked as the Gateway API specifies:
+// by exact path, longest prefix, method, most headers, most query parameters,
+// and finally order.
+func httpRouteMatches(all []*documentNode, precedingCount int) []routeMatch {
+	if len(all) == 0 {
+		all = []*documentNode{{}}
+	}
+	named := func(list *documentNode) (out []headerOrParamMatch) {
+		for _, n := range list.elements() {
+			one := headerOrParamMatch{name: n.stringField("name"), stringMatch: stringMatch{exact: n.stringField("value")}}
+			if n.stringField("type") == "RegularExpression" {
+				one.stringMatch = stringMatch{regex: compileAnchoredRegexp(n.stringField("value"))}
+			}
+			out = append(out, one)
+		}
+		return out
+	}
+	var out []routeMatch
+	for i, n := range all {
+		m := routeMatch{
+			path: parsePathMatch(n.memberValue("path")), method: stringMatch{exact: n.stringField("method")},
+			headers: named(n.memberValue("headers")), queryParams: named(n.memberValue("queryParams")),
+		}
+		kind := 1
+		if m.path.exact != "" {
+			kind = 0
+		} else if m.path.regex != nil {
+			kind = 2
+		}
+		m.precedenceRank = [6]int{
+			kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers),
+			-len(m.queryParams), precedingCount + i,
+		}
+		out = append(out, m)
+	}
+	return out
+}
+
+// parsePathMatch reads the path condition of an HTTPRoute. The default type is
+// a prefix of whole path segments.
+func parsePathMatch(n *documentNode) stringMatch {
+	value := n.stringField("value")
+	switch n.stringField("type") {
+	case "Exact":
+		return stringMatch{exact: value}
+	case "RegularExpression":
+		return stringMatch{regex: compileAnchoredRegexp(value)}
+	}
+	return stringMatch{prefix: value, segmentPrefix: true}
+}

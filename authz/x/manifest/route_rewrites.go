@@ -1,0 +1,247 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A Route is a rule of a VirtualService or HTTPRoute that rewrites the path or
+// host of requests. The next proxy evaluates its policies against the rewritten
+// request. Other routing features do not affect authorization, so this package
+// neither reads nor validates them.
+type RewriteRoute struct {
+	Name string // such as "VirtualService shop/cart"
+	SourceLocation
+	// Gateways lists the gateways that the route applies to, as namespace/name.
+	// If it is empty, the route applies to traffic within the mesh.
+	Gateways []string
+	// Destinations lists the Services to which the route sends requests.
+	Destinations []istio.Object
+
+	hosts   []string
+	matches []routeMatch // at least one must match
+	rewrite pathRewrite
+	newHost string // "" keeps the original host
+	// competingMatches holds the matches of all rules among which the proxy
+	// chooses, including rules that rewrite nothing.
+	competingMatches *[]routeMatch
+}
+
+// A routeMatch holds the conditions of a route match that can be evaluated from
+// a request.
+type routeMatch struct {
+	path, method, host   stringMatch
+	headers, queryParams []headerOrParamMatch
+	// hasUnknownConditions is true if the match has further conditions that
+	// cannot be evaluated, such as the client's labels. Such a match may or may
+	// not apply, so it never hides another rule.
+	hasUnknownConditions bool
+	// rank orders the matches that apply to a request. The lowest rank wins.
+	precedenceRank [6]int
+}
+
+// A namedMatch is a condition on a header or query parameter.
+type headerOrParamMatch struct {
+	name string
+	stringMatch
+	negated bool
+}
+
+func (m *routeMatch) matchesRequest(q *query.Query) bool {
+	path, rest, _ := strings.Cut(q.Path, "?")
+	if !m.path.matches(path) || !m.method.matches(cmp.Or(q.Method, "GET")) || !m.host.matches(q.Host) {
+		return false
+	}
+	for _, h := range m.headers {
+		if h.negated == slices.ContainsFunc(q.Headers, func(o query.Header) bool {
+			return strings.EqualFold(o.Name, h.name) && h.matches(o.Value)
+		}) {
+			return false
+		}
+	}
+	if len(m.queryParams) == 0 {
+		return true
+	}
+	params, _ := url.ParseQuery(rest) //nolint:errcheck // malformed parameters are ignored
+	return !slices.ContainsFunc(m.queryParams, func(p headerOrParamMatch) bool {
+		return !params.Has(p.name) || !p.matches(params.Get(p.name))
+	})
+}
+
+// A stringMatch is a condition on a string. The zero value matches any string.
+type stringMatch struct {
+	exact, prefix string
+	regex         *regexp.Regexp // must match the whole string
+	ignoreCase    bool
+	segmentPrefix bool // prefix must end at a path segment
+}
+
+func (t *stringMatch) matches(s string) bool {
+	same := func(a, b string) bool { return a == b || t.ignoreCase && strings.EqualFold(a, b) }
+	switch {
+	case t.exact != "":
+		return same(s, t.exact)
+	case t.prefix != "":
+		prefix := t.prefix
+		if t.segmentPrefix {
+			prefix = strings.TrimSuffix(prefix, "/")
+		}
+		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) &&
+			(!t.segmentPrefix || len(s) == len(prefix) || s[len(prefix)] == '/')
+	case t.regex != nil:
+		return t.regex.MatchString(s)
+	}
+	return true
+}
+
+// A pathRewrite describes how a route rewrites the path. At most one of prefix,
+// fullPath and pattern is used.
+type pathRewrite struct {
+	// prefix replaces the matched part of the path. fullPath replaces the whole
+	// path.
+	prefix, fullPath string
+	pattern          *regexp.Regexp
+	substitution     string
+	segmentPrefix    bool // prefix replaces whole path segments
+}
+
+// apply rewrites path, which matched the condition by. The query string is
+// preserved.
+func (p *pathRewrite) apply(path string, matchedCondition *stringMatch) string {
+	path, params, hasQuery := strings.Cut(path, "?")
+	matched := cmp.Or(matchedCondition.prefix, "/")
+	switch {
+	case p.fullPath != "":
+		path = p.fullPath
+	case p.prefix != "" && (matchedCondition.exact != "" || matchedCondition.regex != nil):
+		path = p.prefix
+	case p.prefix != "" && p.segmentPrefix:
+		path = cmp.Or(strings.TrimSuffix(p.prefix, "/")+path[len(strings.TrimSuffix(matched, "/")):], "/")
+	case p.prefix != "":
+		// As with Envoy's prefix_rewrite, replacing /v1 with / turns /v1/a into
+		// //a.
+		path = p.prefix + path[min(len(matched), len(path)):]
+	case p.pattern != nil:
+		path = p.pattern.ReplaceAllString(path, p.substitution)
+	}
+	if hasQuery {
+		path += "?" + params
+	}
+	return path
+}
+
+// Rewrite returns the host and path of q after the route is applied. The result
+// changed is false if the route does not match q, if another rule takes
+// precedence, or if the rewrite has no effect.
+func (r *RewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool) {
+	name, _, _ := strings.Cut(strings.ToLower(q.Host), ":")
+	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return matchesHost(h, name) }) {
+		return q.Host, q.Path, false
+	}
+	var matchedCondition *routeMatch
+	for i := range r.matches {
+		if m := &r.matches[i]; m.matchesRequest(q) && (matchedCondition == nil || m.precedes(matchedCondition)) {
+			matchedCondition = m
+		}
+	}
+	if matchedCondition == nil || slices.ContainsFunc(*r.competingMatches, func(m routeMatch) bool {
+		return !m.hasUnknownConditions && m.precedes(matchedCondition) && m.matchesRequest(q)
+	}) {
+		return q.Host, q.Path, false
+	}
+	host, path = cmp.Or(r.newHost, q.Host), r.rewrite.apply(cmp.Or(q.Path, "/"), &matchedCondition.path)
+	return host, path, host != q.Host || path != cmp.Or(q.Path, "/")
+}
+
+func (m *routeMatch) precedes(other *routeMatch) bool {
+	return slices.Compare(m.precedenceRank[:], other.precedenceRank[:]) < 0
+}
+
+// InverseRequests returns requests that the route may rewrite to q, that is,
+// requests that a client could send for q to reach the destination. They are
+// guesses, which the caller must verify.
+func (r *RewriteRoute) GuessPreRewriteRequests(q query.Query) []query.Query {
+	var out []query.Query
+	for i := range r.matches {
+		m, from := &r.matches[i], q
+		switch rest, rewritten := strings.CutPrefix(q.Path, r.rewrite.prefix); {
+		case m.path.exact != "":
+			from.Path = m.path.exact
+		case r.rewrite.prefix != "" && rewritten && r.rewrite.segmentPrefix:
+			from.Path = strings.TrimSuffix(m.path.prefix, "/") + "/" + strings.TrimPrefix(rest, "/")
+		case r.rewrite.prefix != "" && rewritten:
+			from.Path = cmp.Or(m.path.prefix, "/") + rest
+		case !m.path.matches(q.Path):
+			from.Path = strings.TrimSuffix(m.path.prefix, "/") + q.Path
+		}
+		from.Method, from.Headers = cmp.Or(m.method.exact, q.Method), slices.Clip(q.Headers)
+		for _, h := range m.headers {
+			if !h.negated {
+				from.Headers = append(from.Headers, query.Header{Name: h.name, Value: cmp.Or(h.exact, h.prefix, "x")})
+			}
+		}
+		if q.Host != "" && len(r.hosts) > 0 {
+			from.Host = strings.Replace(r.hosts[0], "*", "any", 1)
+		}
+		if _, _, changed := r.Rewrite(&from); changed {
+			out = append(out, from)
+		}
+	}
+	return out
+}
+
+// Digest returns a string that is equal for routes with the same behavior,
+// regardless of where they are defined.
+func (r *RewriteRoute) Digest() string {
+	var b strings.Builder
+	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern,
+		r.rewrite.substitution)
+	for _, m := range slices.Concat(r.matches, *r.competingMatches) {
+		fmt.Fprint(&b, m.hasUnknownConditions, m.precedenceRank)
+		for _, t := range slices.Concat([]headerOrParamMatch{
+			{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host},
+		}, m.headers, m.queryParams) {
+			fmt.Fprintln(&b, t.name, t.negated, t.exact, t.prefix, t.regex, t.ignoreCase)
+		}
+	}
+	return b.String()
+}
+
+// matchesHost reports whether name matches pattern, a host of a route. The
+// pattern can be a host name, "*", "*.example.com" or the short name of a
+// Service.
+func matchesHost(pattern, name string) bool {
+	if end, ok := strings.CutPrefix(pattern, "*"); ok {
+		return strings.HasSuffix(name, end)
+	}
+	short, _, _ := strings.Cut(pattern, ".")
+	return name == pattern || name == "" || strings.HasPrefix(name, pattern+".") ||
+		strings.HasSuffix(pattern, ".cluster.local") && name == short
+}
+
+// Routes returns the routes that rewrite requests to the Service to.
+func (s *Set) RewriteRoutesTo(service istio.Object) []*RewriteRoute {
+	return s.meshDetails.routes[service]
+}
+
+// HasGatewayRoutes reports whether some route rewrites requests at a gateway
+// that is not a Gateway in the input.
+func (s *Set) HasGatewayRoutes() bool {
+	for _, all := range s.meshDetails.routes {
+		for _, r := range all {
+			for _, g := range r.Gateways {
+				if namespace, name, _ := strings.Cut(g, "/"); s.Gateway(namespace, name) == nil {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}

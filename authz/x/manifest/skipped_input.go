@@ -1,0 +1,245 @@
+package manifest
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// A SkipImpact classifies skipped input by how it can change a decision.
+type SkipImpact uint8
+
+// The classes of skipped input, from the least to the most significant.
+const (
+	// ImpactNone means that the input shows no sign of affecting a decision.
+	ImpactNone SkipImpact = iota
+	// ImpactTopology means that the input can change which proxies enforce
+	// which policies.
+	ImpactTopology
+	// ImpactUnknown means that the input is applied but not available, such as
+	// a remote base. It may contain policies.
+	ImpactUnknown
+	// ImpactPolicy means that the input defines or modifies a policy.
+	ImpactPolicy
+)
+
+// A SkippedInput describes relevant input that could not be evaluated, such as
+// a policy in a Helm template. A caller that sets [Options.Repository] must
+// report it.
+type SkippedInput struct {
+	File string `json:"file"`
+	// Line starts at 1. It is 0 if the whole file was skipped.
+	Line int `json:"line,omitempty"`
+	// Reason completes a sentence whose subject is the file.
+	Reason string     `json:"reason"`
+	Impact SkipImpact `json:"-"`
+	// Digest changes whenever the skipped text, or a value that would be
+	// substituted into it, changes. It does not depend on the file's path.
+	Digest [sha256.Size]byte `json:"-"`
+
+	// scopes has one entry per skipped policy. If it is empty, the policies can
+	// apply to any target.
+	scopes []skippedPolicyScope
+	// objects lists the Services, Gateways and Namespaces that the skipped
+	// input may define.
+	objects []istio.Object
+	// variables lists the names of the ${...} placeholders in the skipped
+	// input.
+	placeholderNames []string
+	// overlay is the directory of the kustomization that the skipped input
+	// belongs to.
+	kustomizationDir string
+}
+
+// A skipScope holds the fields of a skipped policy that are literal values and
+// not placeholders. An empty field is unknown.
+type skippedPolicyScope struct {
+	namespace, action string
+	services          []string
+}
+
+// Place returns the location of the skipped input.
+func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
+
+// OnlyDenies reports whether the skipped input can only add denials.
+func (k *SkippedInput) OnlyDenies() bool {
+	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool {
+		return s.action != "DENY" && s.action != "CUSTOM"
+	})
+}
+
+// OnlyAddsPolicies reports whether the skipped input consists of complete
+// policies, as opposed to patches that may modify the policies that were read.
+func (k *SkippedInput) OnlyAddsPolicies() bool {
+	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
+}
+
+// Affects reports whether the skipped input k can change a decision for target.
+// The optional waypoint is considered in addition to the waypoint that the
+// labels select.
+func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
+	if k.Impact < ImpactUnknown {
+		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
+			if o.Kind == "Namespace" {
+				return o.Name == target.Namespace && !s.meshDetails.hasNamespace(o.Name)
+			}
+			return o.Kind == target.Kind && o.Name == target.Name &&
+				s.findService(target) == nil && s.Gateway(target.Namespace, target.Name) == nil
+		})
+	}
+	namespaces := []string{"", target.Namespace, s.RootNamespace()}
+	for _, w := range waypoint {
+		namespaces = append(namespaces, w.Namespace)
+	}
+	inherited, _ := s.NamespaceWaypoint(target.Namespace)
+	for _, w := range []*istio.Object{s.knownWaypoint(target), inherited} {
+		if w != nil {
+			namespaces = append(namespaces, w.Namespace)
+		}
+	}
+	return len(k.scopes) == 0 || slices.ContainsFunc(k.scopes, func(scope skippedPolicyScope) bool {
+		return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
+			(scope.services == nil || slices.Contains(scope.services, target.Name))
+	})
+}
+
+// literalOrEmpty returns text, or "" if text contains a placeholder.
+func literalOrEmpty(text string) string {
+	if placeholderPattern.MatchString(text) {
+		return ""
+	}
+	return text
+}
+
+// skipScopeOf extracts the literal namespace, action and target Services from
+// the policy n, which contains placeholders.
+func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
+	scope := skippedPolicyScope{namespace: literalOrEmpty(n.memberValue("metadata").stringField("namespace")), action: "ALLOW"}
+	spec := n.memberValue("spec")
+	if action := literalOrEmpty(spec.stringField("action")); action != "" {
+		scope.action = action
+	}
+	// It can remove the identity that a DENY matches.
+	if n.stringField("kind") == "PeerAuthentication" {
+		scope.action = ""
+	}
+	refs := spec.memberValue("targetRefs").elements()
+	if ref := spec.memberValue("targetRef"); ref != nil && len(refs) == 0 {
+		refs = []*documentNode{ref}
+	}
+	for _, ref := range refs {
+		name, kind := literalOrEmpty(ref.stringField("name")), ref.stringField("kind")
+		if name == "" || kind != "Service" && kind != "ServiceEntry" {
+			scope.services = nil
+			break
+		}
+		scope.services = append(scope.services, name)
+	}
+	return scope
+}
+
+var (
+	variableNamePattern = regexp.MustCompile(`\$\{(\w+)`)
+	// securityKindPattern matches the kinds of security.istio.io in unparsed
+	// text.
+	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
+	// topologyPattern matches the settings that select which proxies enforce
+	// policies.
+	meshTopologyPattern = regexp.MustCompile(
+		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
+	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
+)
+
+// hasPolicies reports whether unparsed text defines Istio policies. It excludes
+// Linkerd's kind of the same name, and Istio's CRDs, which also mention the
+// kinds.
+func hasPolicies(text []byte) bool {
+	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
+	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
+		(contains("security.istio.io") || !contains("linkerd.io"))
+}
+
+// recordSkipped adds k to the skipped input, with a digest computed from text.
+func (r *manifestReader) recordSkipped(k SkippedInput, text []byte) {
+	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
+	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
+		k.placeholderNames = append(k.placeholderNames, string(m[1]))
+	}
+	r.set.SkippedInputs = append(r.set.SkippedInputs, k)
+}
+
+// skipFile omits a file that cannot be parsed, and records it as skipped input
+// if it looks relevant.
+func (r *manifestReader) skipFile(file string, text []byte, reason string) {
+	r.recordOmittedInput(SourceLocation{File: file}, "file", reason)
+	k := SkippedInput{File: file, Reason: reason}
+	switch {
+	case hasPolicies(text):
+		k.Impact, k.scopes = ImpactPolicy, r.templatePolicyScopes(text)
+		if k.scopes == nil && !bytes.Contains(text, []byte("overlay/")) && !bytes.Contains(text, []byte("PeerAuth")) {
+			k.scopes = []skippedPolicyScope{{action: "ALLOW"}} // It adds policies, but modifies none.
+		}
+	case meshTopologyPattern.Match(text):
+		k.Impact, k.objects = ImpactTopology, mentionedObjects(text)
+	case reason == reasonInvalidYAML:
+		if k.objects = mentionedObjects(text); k.objects == nil {
+			return
+		}
+	default:
+		return
+	}
+	r.recordSkipped(k, append(chartHelpersAndValues(file, text), text...))
+}
+
+// mentionedObjects returns the Services, Gateways and Namespaces that unparsed
+// text may define.
+func mentionedObjects(text []byte) []istio.Object {
+	var objects []istio.Object
+	documents, _ := SplitDocuments(text)
+	for _, d := range documents {
+		kind := kindLinePattern.FindSubmatch(d)
+		_, metadata, _ := bytes.Cut(d, []byte("metadata"))
+		name := nameFieldPattern.FindSubmatch(metadata)
+		if kind != nil && name != nil &&
+			slices.Contains([]string{"Service", "ServiceEntry", "Gateway", "Namespace"}, string(kind[1])) {
+			objects = append(objects, istio.Object{Kind: string(kind[1]), Name: string(name[1])})
+		}
+	}
+	return objects
+}
+
+// skipPolicy records a parsed policy that has an unresolved placeholder.
+func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
+	r.recordOmittedInput(o.location, o.String(), problem)
+	at := r.originOf(o).FieldLocation("")
+	r.recordSkipped(SkippedInput{
+		File: at.File, Line: at.Line, Impact: ImpactPolicy, scopes: []skippedPolicyScope{skippedPolicyScopeOf(o.node)},
+		Reason: fmt.Sprintf("has %s, in which %s", o, problem),
+	}, o.node.toJSON())
+}
+
+// recordVariables remembers values that Flux may substitute for placeholders.
+func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
+	for name, value := range stringMap(values) {
+		r.placeholderValues[name] = append(r.placeholderValues[name], value)
+	}
+}
+
+// finishSkipped sorts the skipped input so that the most significant is first.
+// It also adds the values of variables to the digests, so that a changed value
+// counts as a change to the policies that use it.
+func (r *manifestReader) finalizeSkippedInputs() {
+	slices.SortStableFunc(r.set.SkippedInputs, func(a, b SkippedInput) int { return cmp.Compare(b.Impact, a.Impact) })
+	for i := range r.set.SkippedInputs {
+		k := &r.set.SkippedInputs[i]
+		for _, name := range k.placeholderNames {
+			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.placeholderValues[name], "\x00")...))
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package migrate
+
+import (
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// l4Source returns the part of a source that ztunnel can evaluate.
+func l4Source(s *securityv1beta1.Source) *securityv1beta1.Source {
+	s = proto.CloneOf(s)
+	if s != nil {
+		s.RequestPrincipals, s.NotRequestPrincipals, s.RemoteIpBlocks, s.NotRemoteIpBlocks = nil, nil, nil, nil
+	}
+	return s
+}
+
+// l4Operation returns the part of an operation that ztunnel can evaluate.
+func l4Operation(o *securityv1beta1.Operation) *securityv1beta1.Operation {
+	return &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}
+}
+
+func fromNeedsHTTP(f *securityv1beta1.Rule_From) bool {
+	return proto.Size(l4Source(f.GetSource())) != proto.Size(f.GetSource())
+}
+
+func toNeedsHTTP(t *securityv1beta1.Rule_To) bool {
+	return proto.Size(l4Operation(t.GetOperation())) != proto.Size(t.GetOperation())
+}
+
+func conditionNeedsHTTP(c *securityv1beta1.Condition) bool {
+	return !slices.Contains([]string{
+		"source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port",
+	}, c.GetKey())
+}
+
+func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
+	return slices.ContainsFunc(r.GetFrom(), fromNeedsHTTP) || slices.ContainsFunc(r.GetTo(), toNeedsHTTP) ||
+		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
+}
+
+// widenToL4 removes the conditions of a DENY rule that ztunnel cannot evaluate,
+// so that it matches every connection on which it could have matched a request.
+func widenToL4(r *securityv1beta1.Rule) {
+	for _, f := range r.From {
+		f.Source = l4Source(f.GetSource())
+	}
+	for _, t := range r.To {
+		t.Operation = l4Operation(t.GetOperation())
+	}
+	r.When = slices.DeleteFunc(r.When, conditionNeedsHTTP)
+	dropMatchAllLists(r)
+}
+
+// dropMatchAll removes from r a "from" or "to" list that has an empty entry.
+// Such a list is meant to match everything, but Istio rejects it.
+func dropMatchAllLists(r *securityv1beta1.Rule) {
+	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
+		r.From = nil
+	}
+	if slices.ContainsFunc(r.To, func(t *securityv1beta1.Rule_To) bool { return proto.Size(t.GetOperation()) == 0 }) {
+		r.To = nil
+	}
+}
+
+func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
+	return slices.ContainsFunc(spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool {
+			return proto.Size(l4Operation(t.GetOperation())) > 0
+		}) ||
+			slices.ContainsFunc(r.GetWhen(), func(c *securityv1beta1.Condition) bool {
+				return c.GetKey() == "destination.port"
+			})
+	})
+}
+
+// A portMap maps each pod port to the Service ports that route to it.
+type servicePortsByPodPort map[uint64][]string
+
+// portMapOf returns the port map of s. It returns nil if a target port is
+// unknown or differs between workloads.
+func (p *planner) portMappingOf(s *migratedService) servicePortsByPodPort {
+	ports := servicePortsByPodPort{}
+	for _, port := range s.Ports {
+		target := p.originalMesh.PodPort(s.Object, port.Number, s.workloads[0])
+		for _, w := range s.workloads {
+			if target == 0 || p.originalMesh.PodPort(s.Object, port.Number, w) != target {
+				return nil
+			}
+		}
+		ports[uint64(target)] = append(ports[uint64(target)], strconv.Itoa(int(port.Number)))
+	}
+	return ports
+}
+
+// translate replaces the pod ports of r with Service ports. It returns false if
+// the rule can no longer match, because the Service does not expose its ports.
+func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool {
+	canMatch, hadTo := true, len(r.To) > 0
+	r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
+		o := t.GetOperation()
+		return o != nil && !m.translatePortLists(&o.Ports, &o.NotPorts)
+	})
+	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
+		if c.GetKey() != "destination.port" {
+			return false
+		}
+		canMatch = m.translatePortLists(&c.Values, &c.NotValues) && canMatch
+		return len(c.Values)+len(c.NotValues) == 0
+	})
+	canMatch = canMatch && hadTo == (len(r.To) > 0)
+	dropMatchAllLists(r)
+	return canMatch
+}
+
+// translateLists translates a list of ports and its negated counterpart in
+// place. It returns false if the positive list becomes empty as a result.
+func (m servicePortsByPodPort) translatePortLists(ports, notPorts *[]string) bool {
+	hadPorts := len(*ports) > 0
+	for _, list := range []*[]string{ports, notPorts} {
+		var translated []string
+		for _, text := range *list {
+			port, _ := strconv.ParseUint(text, 10, 16) // The policy has been validated.
+			translated = append(translated, m[port]...)
+		}
+		*list = translated
+	}
+	return hadPorts == (len(*ports) > 0)
+}

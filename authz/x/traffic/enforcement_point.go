@@ -1,0 +1,115 @@
+package traffic
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// service returns the Service or ServiceEntry o from the input, or nil if it is
+// missing.
+func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
+	if s.Mesh == nil {
+		return nil
+	}
+	return s.Mesh.Service(o)
+}
+
+// enforcementPoint returns where a rule for the request e to the Service o must
+// be enforced, and the port that the enforcing proxy sees. The port is zero if
+// it is unknown.
+func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyDestination, uint16) {
+	svc := s.service(o)
+	// Sidecars and gateways bypass waypoints.
+	to := policyDestination{
+		o, e.loggedAtPods || e.loggedAtClient || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
+	}
+	if svc != nil && len(svc.Selector) == 0 {
+		to.enforcedAtPods = false // There are no pods to select.
+	}
+	switch {
+	case !to.enforcedAtPods:
+		return to, e.Port
+	case e.loggedAtPods && e.dialedPort != 0:
+		return to, e.dialedPort
+	case svc == nil && e.TCP:
+		// Assume that the pods listen on the Service's port.
+		return to, e.Port
+	case svc == nil || e.Port == 0:
+		return to, 0
+	}
+	port := s.Mesh.PodPort(o, e.Port, &istio.Workload{})
+	for i, w := range s.Mesh.WorkloadsWithLabels(o.Namespace, svc.Selector) {
+		named := s.Mesh.PodPort(o, e.Port, w)
+		if i > 0 && named != port {
+			return to, 0
+		}
+		port = named
+	}
+	return to, port
+}
+
+func (s *PolicyGenerator) usesZtunnel(to policyDestination) bool {
+	return to.enforcedAtPods && s.service(to.Object) != nil && s.Mesh.NamespaceMode(to.Namespace) == istio.Ambient
+}
+
+// hasSeveralPorts reports whether the destination to has more than one port, so
+// that its HTTP rules must specify ports to be exact.
+func (s *PolicyGenerator) hasSeveralPorts(to policyDestination) bool {
+	if svc := s.service(to.Object); svc != nil && len(svc.Ports) > 1 {
+		return true
+	}
+	all := map[uint16]bool{}
+	for _, ports := range s.portsByDestination[to] {
+		for _, port := range ports {
+			all[port] = true
+		}
+	}
+	delete(all, 0)
+	return len(all) > 1
+}
+
+// formatPorts formats sorted ports for use in a rule. It returns nil if any
+// port is unknown.
+func formatPorts(ports []uint16) (names []string) {
+	if slices.Contains(ports, 0) {
+		return nil
+	}
+	for _, port := range ports {
+		names = append(names, strconv.Itoa(int(port)))
+	}
+	return names
+}
+
+// policiesFor returns the policies for a Service's waypoint and for its pods.
+func (s *PolicyGenerator) policiesFor(o istio.Object, all map[policyDestination]map[observedRequestKey]int) (out []GeneratedPolicy) {
+	svc, name := s.service(o), o.Name
+	if o.Kind == "ServiceEntry" {
+		name += "-serviceentry" // A Service may have the same name.
+	}
+	atWaypoint, atPods := policyDestination{o, false}, policyDestination{o, true}
+	if all[atWaypoint] != nil {
+		p := s.buildPolicy(atWaypoint, all[atWaypoint])
+		p.Name = name + "-as-seen"
+		p.PodsUnprotected = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
+		out, name = append(out, p), name+"-pods"
+	}
+	var waypoint string
+	if svc != nil && svc.Waypoint != nil && len(svc.Selector) > 0 {
+		waypoint = s.Mesh.WaypointPrincipal(*svc.Waypoint)
+		maps.DeleteFunc(all[atPods], func(k observedRequestKey, _ int) bool { return k.client == waypoint })
+	} else if all[atPods] == nil {
+		return out
+	}
+	p := s.buildPolicy(atPods, all[atPods])
+	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", s.usesZtunnel(atPods), waypoint
+	if svc != nil {
+		p.Selector = svc.Selector
+	}
+	if waypoint != "" {
+		p.Rules = slices.Insert(p.Rules, 0, GeneratedRule{Principals: []string{waypoint}, Operations: []Operation{}})
+	}
+	return append(out, p)
+}

@@ -1,0 +1,213 @@
+package traffic
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// jsonFieldNames lists the keys under which JSON logs store each field,
+// starting with the most reliable. They include the keys of Istio's default
+// JSON format and commonly configured ones. Keys are compared without case and
+// punctuation, and are prefixed with the keys of their enclosing objects.
+var jsonFieldNames = map[logField][]string{
+	fieldMethod: {
+		"method", "requestmethod", "httpmethod", "reqmethod", "verb", "httprequestmethod", "httprequestrequestmethod",
+	},
+	fieldPath: {
+		"path", "xenvoyoriginalpath", "originalpath", "requestpath", "httppath", "reqpath", "uri", "requesturi",
+		"urlpath", "url", "requesturl", "httptarget", "urloriginal", "httpurldetailspath", "httpurl",
+		"httprequestrequesturl",
+	},
+	fieldHost: {
+		"authority", "requestauthority", "host", "requesthost", "httphost", "hostheader", "urldomain",
+	},
+	fieldIdentity: {
+		"principal", "sourceprincipal", "peerprincipal", "downstreampeerurisan", "downstreampeeruri", "peerurisan",
+		"sourceidentity", "clientidentity", "peeridentity", "sourcespiffe", "spiffeid", "clientprincipal",
+	},
+	fieldDirectRemoteAddr: {"downstreamdirectremoteaddress", "directremoteaddress"},
+	fieldRemoteAddr: {
+		"downstreamremoteaddress", "remoteaddress", "remoteaddr", "clientaddress", "clientip", "sourceaddress",
+		"sourceip", "source",
+	},
+	fieldLocalAddr: {"downstreamlocaladdress", "localaddress", "destinationaddress", "target"},
+	fieldSNI:       {"requestedservername", "sni", "servername"},
+	fieldUserAgent: {"useragent", "httpuseragent", "useragentoriginal"},
+	fieldCluster:   {"upstreamcluster", "upstreamclusterraw", "cluster", "routename", "route"},
+	fieldStatus: {
+		"responsecode", "status", "statuscode", "code", "httpstatuscode", "responsestatus", "httpresponsestatuscode",
+		"httprequeststatus",
+	},
+	fieldResponseCodeDetails: {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
+}
+
+// wrapperKeys lists the keys of objects in which log collectors wrap a whole
+// entry. embeddedLineKeys lists the keys of strings that hold a whole log line.
+var (
+	collectorWrapperKeys = []string{
+		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",
+		"envoy", "json", "parsed", "result", "content",
+	}
+	embeddedLineKeys = []string{
+		"log", "message", "msg", "textpayload", "body", "line", "raw", "content", "event", "logentry", "logmessage",
+	}
+)
+
+// fieldsByFlagName maps the names that the --field flag accepts to log fields.
+var fieldsByFlagName = map[string]logField{
+	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
+	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
+}
+
+type rankedField struct {
+	field logField
+	rank  int
+}
+
+// A jsonFieldMapper maps the keys of JSON log entries to log fields, and
+// records which keys it has used.
+type jsonFieldMapper struct {
+	fieldsByName        map[string]rankedField // by normalized key
+	fieldNamesByUsedKey map[string]string      // key in the log to field name, for display
+	// longestString is the longest string value in the most recently parsed
+	// object.
+	longestString string
+}
+
+func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
+	n := &jsonFieldMapper{fieldsByName: map[string]rankedField{}, fieldNamesByUsedKey: map[string]string{}}
+	for field, all := range jsonFieldNames {
+		for rank, name := range all {
+			n.fieldsByName[name] = rankedField{field, rank + 1}
+		}
+	}
+	for field, name := range chosen {
+		f, ok := fieldsByFlagName[field]
+		if !ok {
+			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
+				"cluster or status", field)
+		}
+		n.fieldsByName[normalizeKey(name)] = rankedField{f, 0}
+	}
+	return n, nil
+}
+
+func normalizeKey(s string) string {
+	return strings.Map(func(c rune) rune {
+		switch {
+		case c >= 'A' && c <= 'Z':
+			return c + 'a' - 'A'
+		case c >= 'a' && c <= 'z', c >= '0' && c <= '9':
+			return c
+		}
+		return -1
+	}, s)
+}
+
+type jsonFieldCandidate struct {
+	rank       int
+	name       string
+	value      string
+	parentPath string // keys of the enclosing objects
+}
+
+// parseObject parses a JSON object into e and reports whether the object is a
+// log entry. If it is not, text is a string value that may hold a log line for
+// the caller to parse, or "" if there is none.
+func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
+	all := map[logField]jsonFieldCandidate{}
+	n.longestString = ""
+	n.collectCandidates(object, "", "", all, &text, 0)
+	if _, has := all[fieldMethod]; !has && text != "" {
+		return false, text
+	}
+	method, hasMethod := all[fieldMethod]
+	path, hasPath := all[fieldPath]
+	if _, has := all[fieldCluster]; !has &&
+		// A collector's "path" key is the path of the log file.
+		(!hasPath || !hasMethod && path.rank > 0 && httpRequestLinePattern.MatchString(n.longestString)) {
+		return false, n.longestString // the line can be under any key
+	}
+	if host := all[fieldHost]; host.rank > 0 &&
+		normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
+		// It is the host on which the collector ran.
+		delete(all, fieldHost)
+	}
+	for f := fieldMethod; f <= fieldResponseCodeDetails; f++ {
+		if v, has := all[f]; has {
+			e.setField(f, v.value)
+			if _, known := n.fieldNamesByUsedKey[v.name]; !known && len(n.fieldNamesByUsedKey) < 100 {
+				n.fieldNamesByUsedKey[v.name] = fieldFlagName(f)
+			}
+		}
+	}
+	return e.finalize(), ""
+}
+
+func (n *jsonFieldMapper) collectCandidates(
+	object map[string]any, plain, full string, into map[logField]jsonFieldCandidate, text *string, depth int,
+) {
+	for name, value := range object {
+		key, whole := plain+normalizeKey(name), full+name
+		if list, ok := value.([]any); ok && len(list) == 1 { // Elasticsearch wraps fields in lists
+			value = list[0]
+		}
+		switch v := value.(type) {
+		case map[string]any:
+			if depth == 4 {
+				continue
+			}
+			if slices.Contains(collectorWrapperKeys, key) {
+				n.collectCandidates(v, "", whole+".", into, text, depth+1)
+			}
+			n.collectCandidates(v, key, whole+".", into, text, depth+1)
+		case string:
+			n.addCandidate(key, full, whole, v, into)
+			if len(v) > len(n.longestString) {
+				n.longestString = v
+			}
+			if slices.Contains(embeddedLineKeys, key) && len(v) > len(*text) {
+				*text = v
+			}
+		case float64:
+			n.addCandidate(key, full, whole, fmt.Sprint(v), into)
+		case nil:
+			n.addCandidate(key, full, whole, "", into)
+		}
+	}
+}
+
+func (n *jsonFieldMapper) addCandidate(key, within, name, value string, into map[logField]jsonFieldCandidate) {
+	p, ok := n.fieldsByName[key]
+	if !ok {
+		return
+	}
+	if p.rank > 0 && p.field == fieldIdentity && value != "" && value != "-" && !strings.Contains(value, "/ns/") {
+		return // another tool's principal
+	}
+	if _, err := strconv.ParseUint(value, 10, 16); p.rank > 0 && p.field == fieldStatus && err != nil {
+		return // a severity, not an HTTP status
+	}
+	if p.rank > 0 && p.field == fieldCluster && strings.Count(value, "|") != 3 {
+		return // a Kubernetes cluster or route name
+	}
+	if p.rank > 0 && (p.field == fieldRemoteAddr || p.field == fieldLocalAddr || p.field == fieldDirectRemoteAddr) {
+		if _, ok := new(LogEntry).parseAddress(value); !ok {
+			return
+		}
+	}
+	if had, ok := into[p.field]; !ok || p.rank < had.rank || p.rank == had.rank && name < had.name {
+		into[p.field] = jsonFieldCandidate{p.rank, name, value, within}
+	}
+}
+
+func fieldFlagName(f logField) string {
+	for word, field := range fieldsByFlagName {
+		if field == f {
+			return word
+		}
+	}
+	return ""
+}

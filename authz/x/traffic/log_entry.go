@@ -1,0 +1,286 @@
+// Package traffic reads access logs, replays them against policies, and
+// generates policies from them.
+//
+//	r, err := traffic.NewReader(traffic.Options{})
+//	err = r.Read(name, file, func(e *traffic.Entry) { ... })
+//
+// A [Reader] understands the default text formats of Istio and Envoy, any other
+// text format given as a format string, and JSON with commonly configured keys.
+// Lines may have a prefix, such as those added by container runtimes and by
+// kubectl logs --timestamps and --prefix.
+//
+// A log contains only some of the attributes that policies use.
+// [Entry.KnownFields] lists them, and the other attributes are never guessed.
+// [Replayer] reports a request as allowed or denied only if that is the
+// decision for any value of the missing attributes. Otherwise the decision is
+// [Unknown].
+//
+// Logs contain client-controlled strings, so these are quoted whenever they are
+// printed.
+//
+// The API of this package may change in any release.
+package traffic
+
+import (
+	"cmp"
+	"net/netip"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A FieldSet is a bit set of request attributes that policies can match on.
+type AttributeSet uint16
+
+// The request attributes that a log may contain.
+const (
+	Method AttributeSet = 1 << iota
+	Path
+	Host
+	Identity
+	SourceIP
+	RemoteIP
+	Port
+	DestinationIP
+	SNI
+	UserAgent
+	neverLogged // tokens, other headers and metadata
+)
+
+// fieldDisplayNames holds the user-facing name of each FieldSet bit, in bit
+// order.
+var fieldDisplayNames = []string{
+	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
+	"SNI", "user agent", "tokens or other headers",
+}
+
+func (f AttributeSet) String() string {
+	var out []string
+	for i, name := range fieldDisplayNames {
+		if f&(1<<i) != 0 {
+			out = append(out, name)
+		}
+	}
+	return strings.Join(out, ", ")
+}
+
+// An Entry is one logged request or, if TCP is set, one logged connection.
+type LogEntry struct {
+	query.Query
+	// KnownFields is the set of attributes that the log contains. The other
+	// fields of Query are meaningless.
+	KnownFields AttributeSet
+	// Service is the host name of the destination, taken from the cluster or
+	// route name. It is empty if the log does not identify the destination.
+	ServiceHost string
+	// Status is the response status. It is 0 if the log does not contain it or
+	// there was no response.
+	Status int
+	// WasDenied is true if policies denied the request at the time that it was
+	// logged.
+	WasDenied bool
+	// Count is the number of requests that the entry represents if it
+	// summarizes metrics. It is zero for a line of an access log.
+	RequestCount int
+	// namespace and workload describe the destination of an entry that
+	// summarizes metrics.
+	namespace string
+	workload  istio.Object
+	// loggedAtWaypoint is true if Service was taken from a waypoint's route,
+	// which may have sent the request to a different Service than the one that
+	// was called.
+	loggedAtWaypoint bool
+	// loggedAtPods is true if the entry was logged by the destination's sidecar
+	// or ztunnel.
+	loggedAtPods bool
+	// loggedAtClient is true if the entry was logged by the client's sidecar or
+	// by a gateway. identityNotLogged is true if the log format has an identity
+	// field that is empty for this reason: a sidecar applies its pod's identity
+	// only after logging.
+	loggedAtClient, identityNotLogged bool
+	// protocolUnknown is true if the entry was logged by ztunnel, which cannot
+	// see whether the traffic is HTTP.
+	protocolUnknown bool
+	dialedPort      uint16 // port that the client connected to
+	// malformed is true if a value is invalid for its field, which means that
+	// the line has a different format.
+	malformed bool
+}
+
+// ServiceObject returns the Service that was called. It returns false if
+// e.Service is not the host name of a Service.
+func (e *LogEntry) ServiceObject() (o istio.Object, ok bool) {
+	parts := strings.SplitN(e.ServiceHost, ".", 4)
+	if len(parts) < 3 || parts[2] != "svc" || !isDNSLabel(parts[0]) || !isDNSLabel(parts[1]) {
+		return istio.Object{}, false
+	}
+	return istio.Object{Kind: "Service", Namespace: parts[1], Name: parts[0]}, true
+}
+
+// isDNSLabel reports whether s is an RFC 1123 label, as Kubernetes requires for
+// the names of Services and namespaces.
+func isDNSLabel(s string) bool {
+	return s != "" && len(s) <= 63 &&
+		!strings.ContainsFunc(s, func(c rune) bool { return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' })
+}
+
+// setField stores one value from a log line in e. Envoy logs "-" for an
+// attribute that the request did not have. Such an attribute is known to be
+// absent, unlike one that the log does not record.
+func (e *LogEntry) setField(f logField, value string) {
+	absent := value == "-" || value == ""
+	if absent {
+		value = ""
+	}
+	switch f {
+	case fieldMethod:
+		e.KnownFields |= Method
+		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
+	case fieldPath:
+		e.KnownFields |= Path
+		// A full URL.
+		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") {
+			_, path, _ := strings.Cut(rest, "/")
+			value = "/" + path
+		}
+		e.Path = value
+	case fieldHost:
+		e.KnownFields |= Host
+		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
+	case fieldIdentity:
+		// %FILTER_STATE% writes JSON unless PLAIN is specified.
+		if len(value) > 2 && value[0] == '"' {
+			value = strings.Trim(value, `"`)
+		}
+		e.KnownFields |= Identity
+		e.ClientIdentity, e.malformed = value, e.malformed || !absent && !isIdentity(value)
+	case fieldDirectRemoteAddr:
+		if a, ok := e.parseAddress(value); ok {
+			e.KnownFields |= SourceIP
+			e.SourceIP = a.Addr()
+		}
+	case fieldRemoteAddr:
+		// For a proxy that does not trust x-forwarded-for, such as a waypoint,
+		// this is also the address of the direct peer.
+		if a, ok := e.parseAddress(value); ok {
+			e.KnownFields |= RemoteIP
+			e.RemoteIP = a.Addr()
+			if e.KnownFields&SourceIP == 0 {
+				e.KnownFields |= SourceIP
+				e.SourceIP = a.Addr()
+			}
+		}
+	case fieldLocalAddr:
+		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
+			e.KnownFields |= DestinationIP | Port
+			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
+		}
+	case fieldSNI:
+		e.KnownFields |= SNI
+		e.ServerName = value
+		// This is the SNI used between sidecars. Nothing else in an inbound log
+		// identifies the Service.
+		if strings.HasPrefix(value, "outbound_.") {
+			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
+		}
+	case fieldUserAgent:
+		e.KnownFields |= UserAgent
+		if !absent {
+			e.Headers = append(e.Headers, query.Header{Name: "user-agent", Value: value})
+		}
+	case fieldCluster:
+		e.loggedAtClient = e.loggedAtClient || strings.HasPrefix(value, "outbound|")
+		e.parseClusterName(value)
+	case fieldPort:
+		port, err := strconv.ParseUint(value, 10, 16)
+		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
+			e.KnownFields |= Port
+			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
+		}
+	case fieldStatus:
+		status, err := strconv.ParseUint(value, 10, 16)
+		e.Status, e.malformed = int(status), e.malformed || err != nil && !absent
+	case fieldResponseCodeDetails:
+		e.WasDenied = e.WasDenied || strings.HasPrefix(value, "rbac_access_denied") ||
+			strings.HasPrefix(value, "ext_authz_denied")
+	case fieldProtocol, fieldOther:
+	}
+}
+
+// parseClusterName sets the Service and port of e from a cluster name in
+// istiod's format, <direction>|<port>|<subset or protocol>|<host>.
+func (e *LogEntry) parseClusterName(name string) {
+	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
+	e.loggedAtPods = e.loggedAtPods || len(parts) == 4 && parts[0] == "inbound"
+	if len(parts) != 4 || parts[3] == "" || e.ServiceHost != "" {
+		return
+	}
+	e.ServiceHost, e.loggedAtWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
+	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
+		e.KnownFields |= Port
+		e.Port = uint16(port)
+	}
+}
+
+// finalize derives the attributes that depend on several fields, and reports
+// whether e is a valid entry.
+func (e *LogEntry) finalize() (ok bool) {
+	if e.malformed {
+		return false
+	}
+	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 && e.ClientIdentity == ""; e.identityNotLogged {
+		e.KnownFields &^= Identity
+	}
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.ServiceHost == "" &&
+		strings.HasSuffix(host, ".svc.cluster.local") {
+		// A sidecar's inbound cluster name has no host.
+		e.ServiceHost = host
+	}
+	e.TCP = e.KnownFields&Method != 0 && e.Method == "" || e.KnownFields&(Method|Path) == 0
+	if e.TCP {
+		return e.ServiceHost != "" || e.KnownFields&(Port|Identity) != 0
+	}
+	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
+		// These characters are invalid in a request line and in HTTP/2 (RFC
+		// 9113, section 8.3.1).
+		return false
+	}
+	return strings.HasPrefix(e.Path, "/") || e.Path == "*" || e.Method == "CONNECT"
+}
+
+// isMethodToken reports whether s can be an HTTP method (RFC 9110, section
+// 5.6.2). The empty string is accepted as the method of a non-HTTP connection.
+func isMethodToken(s string) bool {
+	if s != "" && !unicode.IsLetter(rune(s[0])) {
+		// HTTP allows this, but in a log it is a number or a date in the wrong
+		// position.
+		return false
+	}
+	return !strings.ContainsFunc(s, func(c rune) bool {
+		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
+			!strings.ContainsRune("!#$%&'*+-.^_`|~", c)
+	})
+}
+
+// isIdentity reports whether s is a SPIFFE ID, either with its scheme or in the
+// form used in policies. The string may hold several IDs joined by commas.
+func isIdentity(s string) bool {
+	return (strings.HasPrefix(s, "spiffe://") || strings.Contains(s, "/ns/")) && !strings.ContainsAny(s, " \"'\t")
+}
+
+// parseAddress parses an IP address with or without a port. It returns false
+// for Unix sockets and Envoy's internal listeners, which have no IP address.
+// Any other invalid value also marks e as malformed.
+func (e *LogEntry) parseAddress(s string) (netip.AddrPort, bool) {
+	if a, err := netip.ParseAddrPort(s); err == nil {
+		return a, true
+	}
+	a, err := netip.ParseAddr(s)
+	if err != nil && s != "" && !strings.HasPrefix(s, "envoy://") && s[0] != '/' && s[0] != '@' {
+		e.malformed = true
+	}
+	return netip.AddrPortFrom(a, 0), err == nil
+}

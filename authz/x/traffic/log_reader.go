@@ -1,0 +1,301 @@
+package traffic
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// Options configures a [Reader].
+type LogReaderOptions struct {
+	// Format is the format of text logs, in Envoy's notation. If it is empty,
+	// the default formats of Istio and Envoy are recognized.
+	Format string
+	// Fields maps a field to the key under which JSON logs store it. The valid
+	// fields are method, path, host, identity, address, destination, cluster
+	// and status.
+	JSONFieldKeys map[string]string
+}
+
+// maxLineBytes is the maximum length of a log line. Request headers are limited
+// to 60 KiB by default, and a log line contains only a few of them.
+const maxLineBytes = 1 << 20
+
+// maxDocumentBytes is the maximum size of a JSON value. A response from a log
+// service holds thousands of lines in one value, and one page of results is a
+// few MiB.
+const maxDocumentBytes = 64 << 20
+
+// sniffSize is the number of bytes at the start of a file that are inspected to
+// detect its format.
+const formatDetectionBytes = 1 << 16
+
+// An UnparsedLine is a line that could not be parsed as a log entry.
+type UnparsedLine struct {
+	File string
+	Line int
+	Text string // the start of the line
+}
+
+// Stats summarizes the input that a [Reader] has read.
+type ReadStats struct {
+	LineCount, EntryCount int
+	// ProxyLogLines counts empty lines and lines from the proxy's own
+	// application log.
+	ProxyLogLines int
+	// UnparsedLines counts the lines that could not be parsed. UnparsedExamples
+	// holds the first few of them.
+	UnparsedLines    int
+	UnparsedExamples []UnparsedLine
+	// TruncatedFiles lists the files that ended unexpectedly, such as a
+	// compressed file that was still being written.
+	TruncatedFiles []string
+	// ReroutedRequests counts the requests that a route sent to a different
+	// Service than the one that the client called. Policies are evaluated for
+	// the Service that was called.
+	ReroutedRequests int
+	// JSONFieldNames describes which keys of a JSON log were used for which
+	// fields, such as `host is "authority"`.
+	JSONFieldNames []string
+	// Windows describe the periods covered by the output of "waypoint authz
+	// observe".
+	Windows []ObservationWindow
+}
+
+// A Reader parses access logs, one file after another, and accumulates
+// statistics about them.
+type LogReader struct {
+	Stats        ReadStats
+	formats      []*TextLogFormat
+	jsonFields   *jsonFieldMapper
+	servicesByIP map[netip.Addr]string // Service host names by dialed address
+	// file and lineNumber locate the line that is being read.
+	file       string
+	lineNumber int
+	err        error // stops the current Read
+}
+
+// NewReader returns a Reader configured by o. It returns an error if o has an
+// invalid format or field name.
+func NewLogReader(o LogReaderOptions) (*LogReader, error) {
+	r := &LogReader{servicesByIP: map[netip.Addr]string{}}
+	var err error
+	if r.jsonFields, err = newJSONFieldMapper(o.JSONFieldKeys); err != nil {
+		return nil, err
+	}
+	formats := []string{IstioFormat + ` "%DYNAMIC_METADATA(authz:reason)%"`, IstioFormat, EnvoyFormat}
+	if o.Format != "" {
+		formats = []string{o.Format}
+	}
+	for _, text := range formats {
+		f, err := ParseFormat(text)
+		if err != nil {
+			return nil, err
+		}
+		if o.Format == "" {
+			// The default formats do not need the slow pattern, which would be
+			// tried for every line of another kind.
+			f.pattern = nil
+		}
+		r.formats = append(r.formats, f)
+	}
+	return r, nil
+}
+
+// Read calls each for every entry in log, in order. The entry is valid only
+// until each returns. The log may be compressed with gzip or bzip2.
+func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) error {
+	plain, err := decompress(bufio.NewReaderSize(log, 1<<16))
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	lines := bufio.NewReaderSize(plain, formatDetectionBytes)
+	start, _ := lines.Peek(formatDetectionBytes) //nolint:errcheck // a shorter file yields fewer bytes
+	if mark := []byte("\ufeff"); bytes.HasPrefix(start, mark) {
+		start = start[len(mark):]
+		_, _ = lines.Discard(len(mark)) // cannot fail: the bytes are buffered
+	}
+	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(start, '\r') >= 0 {
+		lines = bufio.NewReaderSize(&crToLFReader{lines}, formatDetectionBytes)
+		start, _ = lines.Peek(formatDetectionBytes) //nolint:errcheck // a shorter file yields fewer bytes
+	}
+	limit := maxLineBytes
+	if isJSONDocument(start) {
+		limit = maxDocumentBytes
+		lines = bufio.NewReaderSize(&jsonLinesReader{decoder: json.NewDecoder(lines)}, 1<<16)
+	} else if t := r.detectCSV(start); t != nil {
+		return t.read(name, lines, onEntry)
+	}
+	for number := 1; ; number++ {
+		line, tooLong, err := readLine(lines, limit)
+		if err != nil && !errors.Is(err, io.EOF) {
+			if errors.Is(err, io.ErrUnexpectedEOF) {
+				r.Stats.TruncatedFiles = append(r.Stats.TruncatedFiles, name)
+				return nil
+			}
+			return fmt.Errorf("%s: line %d: %w", name, number, err)
+		}
+		if len(line) > 0 || err == nil {
+			r.processLine(name, number, line, tooLong, onEntry)
+		}
+		if r.err != nil {
+			return r.err
+		}
+		if errors.Is(err, io.EOF) {
+			r.recordJSONFieldNames()
+			return nil
+		}
+	}
+}
+
+// recordJSONFieldNames sets Stats.JSONFieldNames from the JSON keys used so
+// far.
+func (r *LogReader) recordJSONFieldNames() {
+	r.Stats.JSONFieldNames = nil
+	for _, key := range slices.Sorted(maps.Keys(r.jsonFields.fieldNamesByUsedKey)) {
+		if word := r.jsonFields.fieldNamesByUsedKey[key]; word != "" {
+			r.Stats.JSONFieldNames = append(r.Stats.JSONFieldNames, fmt.Sprintf("%s is %q", word, key))
+		}
+	}
+	slices.Sort(r.Stats.JSONFieldNames)
+}
+
+// readLine returns the next line without its line ending. If the line is longer
+// than limit, it returns only part of the line and sets tooLong.
+func readLine(r *bufio.Reader, limit int) (line []byte, tooLong bool, err error) {
+	for {
+		part, err := r.ReadSlice('\n')
+		if len(line)+len(part) <= limit {
+			line = append(line, part...)
+		} else {
+			tooLong = true
+		}
+		if !errors.Is(err, bufio.ErrBufferFull) {
+			return bytes.TrimRight(line, "\r\n"), tooLong, err
+		}
+	}
+}
+
+func (r *LogReader) processLine(name string, number int, raw []byte, tooLong bool, onEntry func(*LogEntry)) {
+	r.file, r.lineNumber = name, number
+	switch text := string(raw); {
+	case tooLong:
+		r.countUnparsedLine(text)
+	case r.readEntries(text, 0, onEntry) == 0:
+		r.countNonEntryLine(text)
+	}
+}
+
+// countNonEntry counts a line that is not a log entry, either as a line of the
+// proxy's own log or as unparsed.
+func (r *LogReader) countNonEntryLine(text string) {
+	if isProxyLogLine(text) {
+		r.countProxyLogLine()
+	} else {
+		r.countUnparsedLine(text)
+	}
+}
+
+func (r *LogReader) countProxyLogLine() {
+	r.Stats.LineCount++
+	r.Stats.ProxyLogLines++
+}
+
+func (r *LogReader) countUnparsedLine(text string) {
+	r.Stats.LineCount++
+	r.Stats.UnparsedLines++
+	if len(r.Stats.UnparsedExamples) < 3 {
+		r.Stats.UnparsedExamples = append(r.Stats.UnparsedExamples,
+			UnparsedLine{r.file, r.lineNumber, truncateUTF8(text, 120)})
+	}
+}
+
+// maxNestingDepth limits how deeply a log line may be nested in objects, lists
+// and other lines. For example, a container's line can be inside a collector's
+// JSON inside a log service's response.
+const maxNestingDepth = 10
+
+// readEntries calls each for every log entry in text and returns their number.
+// A line usually has at most one entry, but a log service's response can have
+// many.
+func (r *LogReader) readEntries(text string, depth int, onEntry func(*LogEntry)) int {
+	text = strings.TrimSpace(text)
+	if depth > maxNestingDepth {
+		return 0
+	}
+	for _, f := range r.formats {
+		if e := (LogEntry{}); f.parseLine(text, &e) {
+			return r.emitEntry(&e, onEntry)
+		}
+	}
+	if fields, ok := parseZtunnelLine(text); ok {
+		// Otherwise the line may be embedded in JSON, with its quotes escaped.
+		if n := r.readZtunnelConnection(fields, onEntry); n > 0 {
+			return n
+		}
+	}
+	if value, ok := extractJSON(text); ok {
+		return r.readJSONValue(value, depth, onEntry)
+	}
+	if e := (LogEntry{}); strings.Count(text, "=") > 2 && !isProxyLogLine(text) { // logfmt
+		if ok, _ := r.jsonFields.parseObject(parseLogfmt(text), &e); ok {
+			return r.emitEntry(&e, onEntry)
+		}
+	}
+	return 0
+}
+
+func (r *LogReader) emitEntry(e *LogEntry, onEntry func(*LogEntry)) int {
+	if !e.isValidUTF8() {
+		return 0
+	}
+	r.Stats.LineCount++
+	r.Stats.EntryCount++
+	r.restoreCalledService(e)
+	onEntry(e)
+	return 1
+}
+
+// isValidUTF8 reports whether the strings in e are valid UTF-8. Policies are
+// UTF-8, and replacing an invalid byte would produce a different path.
+func (e *LogEntry) isValidUTF8() bool {
+	return utf8.ValidString(e.Path) && utf8.ValidString(e.Method) && utf8.ValidString(e.Host) &&
+		utf8.ValidString(e.ClientIdentity) && utf8.ValidString(e.ServiceHost)
+}
+
+// proxyLogPattern matches a line of the application log of Istio's agent, Envoy
+// or gowaypoint, in text format. Collectors write the tabs in such lines as \t,
+// and some exports replace them with spaces.
+var proxyLogPattern = regexp.MustCompile(
+	`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
+
+// jsonLevelPattern matches a proxy's application log line in JSON format.
+// Collectors also add a level to access logs, so a line that matches
+// requestLinePattern is not treated as an application log line.
+var jsonLevelPattern, httpRequestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
+	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
+
+func isProxyLogLine(text string) bool {
+	return strings.TrimSpace(text) == "" || proxyLogPattern.MatchString(text) ||
+		jsonLevelPattern.MatchString(text) && !httpRequestLinePattern.MatchString(text)
+}
+
+func truncateUTF8(s string, limit int) string {
+	s = strings.ToValidUTF8(s, "?")
+	if len(s) <= limit {
+		return s
+	}
+	for !utf8.RuneStart(s[limit]) {
+		limit--
+	}
+	return s[:limit] + "…"
+}

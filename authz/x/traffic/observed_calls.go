@@ -1,0 +1,153 @@
+package traffic
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// CallsFormat is the format identifier in each line that "waypoint authz
+// observe" writes. Fields may be added without changing it.
+const CallsFormat = "gowaypoint.calls/v1"
+
+// A Window describes the period that a list of calls covers.
+type ObservationWindow struct {
+	Start      time.Time `json:"start"`
+	End        time.Time `json:"end"`
+	Namespaces []string  `json:"namespaces"`
+	// Gaps are the periods without metrics.
+	Gaps []Period `json:"gaps,omitempty"`
+	// Warnings lists the warnings from Prometheus that the result may be
+	// incomplete.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// A Period is a span of time.
+type Period struct {
+	Start time.Time `json:"start"`
+	End   time.Time `json:"end"`
+}
+
+func (p Period) String() string {
+	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
+}
+
+// The values of [Edge.Reporter], which are those of Istio's reporter label.
+const (
+	ReporterWaypoint    = "waypoint"
+	ReporterDestination = "destination" // ztunnel or a sidecar
+)
+
+// An Edge is a pair of a client and the destination that it called.
+type CallEdge struct {
+	Reporter string `json:"reporter"`
+	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
+	Protocol string `json:"protocol"`
+	// Source is the client's identity. If the client has none, SourceWorkload
+	// may name the client as NAMESPACE/NAME.
+	ClientIdentity string `json:"source"`
+	SourceWorkload string `json:"sourceWorkload,omitempty"`
+	// Namespace is the destination's namespace. Service is its host name, or
+	// empty for a call to a pod's own address. Workload is set if the reporter
+	// is the destination.
+	Namespace string `json:"namespace"`
+	Service   string `json:"service,omitempty"`
+	Workload  string `json:"workload,omitempty"`
+	// Port is zero unless the metrics have a destination_port label.
+	Port uint16 `json:"port,omitempty"`
+}
+
+// A Call summarizes the traffic of one [Edge].
+type ObservedCall struct {
+	CallEdge
+	// Denied is true if every request or connection was denied.
+	Denied bool `json:"denied,omitempty"`
+	// Count is the estimated number of requests or connections. It is at least 1.
+	Count int `json:"count"`
+	// FirstSeen is the end of the first query step in which Prometheus has data
+	// for the edge.
+	FirstSeen time.Time `json:"firstSeen"`
+}
+
+// Entry returns c as an access log entry.
+func (c *ObservedCall) ToLogEntry() *LogEntry {
+	e := &LogEntry{
+		KnownFields: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
+		namespace: c.Namespace,
+	}
+	e.ClientIdentity, e.TCP = c.ClientIdentity, c.Protocol == "tcp"
+	if e.loggedAtPods = c.Reporter == ReporterDestination; e.loggedAtPods && c.Workload != "" {
+		e.workload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
+	}
+	e.protocolUnknown = e.loggedAtPods && e.TCP
+	if c.Port != 0 {
+		e.KnownFields, e.Port, e.dialedPort = e.KnownFields|Port, c.Port, c.Port
+	}
+	return e
+}
+
+type callsLineHeader struct {
+	Format string `json:"format"`
+	Kind   string `json:"kind"`
+}
+
+// WriteCalls writes a window and its calls as JSON Lines. Each line names the
+// format, so files can be concatenated and filtered.
+func WriteCalls(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
+	out := json.NewEncoder(w)
+	err := out.Encode(struct {
+		callsLineHeader
+		ObservationWindow
+	}{callsLineHeader{CallsFormat, "window"}, window})
+	for i := 0; i < len(calls) && err == nil; i++ {
+		err = out.Encode(struct {
+			callsLineHeader
+			ObservedCall
+		}{callsLineHeader{CallsFormat, "call"}, calls[i]})
+	}
+	return err
+}
+
+func isCallsLine(v map[string]any) bool {
+	format, _ := v["format"].(string)
+	return strings.HasPrefix(format, "gowaypoint.calls/")
+}
+
+// readCallsLine reads one line of the calls format and passes its entry, if
+// any, to each. It returns 1 if the line is valid and 0 otherwise.
+func (r *LogReader) readCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
+	if v["format"] != CallsFormat {
+		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber,
+			v["format"], CallsFormat)
+		return 0
+	}
+	var line struct {
+		callsLineHeader
+		ObservationWindow
+		ObservedCall
+	}
+	text, err := json.Marshal(v)
+	if err != nil || json.Unmarshal(text, &line) != nil {
+		return 0
+	}
+	if line.Kind == "window" {
+		r.Stats.Windows = append(r.Stats.Windows, line.ObservationWindow)
+		return 1
+	}
+	_, hasSource := v["source"]
+	valid := line.Kind == "call" && hasSource && (line.ClientIdentity == "" || isIdentity(line.ClientIdentity)) &&
+		(line.Reporter == ReporterWaypoint || line.Reporter == ReporterDestination) &&
+		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCallCount
+	if !valid {
+		return 0
+	}
+	return r.emitEntry(line.ToLogEntry(), onEntry)
+}
+
+// MaxCallCount is the largest valid [Call.Count]. It keeps sums far from
+// overflowing.
+const MaxCallCount = 1<<31 - 1

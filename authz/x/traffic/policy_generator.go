@@ -1,0 +1,488 @@
+package traffic
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A PolicyGenerator collects observed traffic and generates policies that allow
+// only that traffic.
+type PolicyGenerator struct {
+	// DefaultService is the destination of entries that do not identify one.
+	DefaultService istio.Object
+	// Mesh is optional. If it is set, each policy is written for the proxy that
+	// will enforce it.
+	Mesh *manifest.Set
+	// MinRequests is the number of times that a request must occur to be
+	// allowed. If it is zero, a threshold is derived from the traffic, and the
+	// rare requests of identified clients are still allowed.
+	MinRequests int
+	// SkippedByReason counts, by reason, the requests for which no rule is
+	// generated.
+	SkippedByReason map[string]int
+	// IdentifiedByAddress is true if a client's identity was derived from its
+	// address.
+	IdentifiedByAddress bool
+
+	requestCounts map[observedRequestKey]int
+	atCapacity    bool // collapsing paths frees no more space
+	// ports holds the ports that each client used, per destination. Zero
+	// represents an unknown port.
+	portsByDestination map[policyDestination]map[string][]uint16
+}
+
+// A destination is the subject of one generated policy: either a Service at its
+// waypoint, or the Service's pods.
+type policyDestination struct {
+	istio.Object
+	enforcedAtPods bool
+}
+
+// A requestKey identifies one kind of observed request.
+type observedRequestKey struct {
+	service policyDestination
+	client  string // "" if the log has no identity
+	method  string // "" for a connection, or if the request is unknown
+	path    string // or the port of a connection; "" if neither is known
+}
+
+// maxRequestKeys limits the number of distinct requests that are tracked. When
+// it is reached, paths are collapsed with a lower sibling threshold.
+const maxRequestKeys = 200_000
+
+// The reasons for generating no rule for an entry.
+const (
+	skipRejected      = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	skipNoService     = "the log does not identify a destination Service; specify it with --for"
+	skipNoIdentity    = "the client had no identity, so a rule for that client would allow all clients"
+	skipClientSideLog = "the entry is from the client's proxy, which does not log its own identity; use the " +
+		"destination's log"
+	skipNotExpressible     = "the path, method or client cannot be expressed in a policy"
+	skipUnknownDestination = "the destination is an external host or a pod; pass its ServiceEntry, or its Service " +
+		"and workload, with -f"
+	skipNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
+	skipTooManyPaths        = "too many distinct paths"
+)
+
+// Add records the log entry e.
+func (s *PolicyGenerator) Add(e *LogEntry) {
+	s.IdentifiedByAddress = e.ResolveIdentity(s.Mesh) || s.IdentifiedByAddress
+	service, ok := e.Destination(s.Mesh)
+	if !ok && e.ServiceHost == "" && e.workload.Name == "" {
+		service = s.DefaultService
+	}
+	if reason := skipReason(e, service); reason != "" {
+		s.recordSkipped(reason, e)
+		return
+	}
+	to, port := s.enforcementPoint(e, service)
+	key := observedRequestKey{service: to, client: e.clientName()}
+	switch {
+	case !e.TCP && e.RequestCount == 0 && !s.usesZtunnel(to):
+		path, _ := normalizePath(e.Path)
+		key.method, key.path = e.Method, replaceIDsForPolicy(path)
+	case port != 0:
+		key.path = strconv.Itoa(int(port))
+	}
+	if key.client == "" && s.usesZtunnel(to) {
+		s.recordSkipped(skipNoIdentityAtZtunnel, e)
+		return
+	}
+	if s.requestCounts == nil {
+		s.requestCounts, s.portsByDestination = map[observedRequestKey]int{}, map[policyDestination]map[string][]uint16{}
+	}
+	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
+		if !s.atCapacity {
+			s.requestCounts = collapseSiblingSegments(s.requestCounts, siblingThresholdAtCapacity)
+			// Collapsing again for every new entry would take quadratic time.
+			s.atCapacity = len(s.requestCounts) > maxRequestKeys*3/4
+		}
+		if len(s.requestCounts) >= maxRequestKeys {
+			s.recordSkipped(skipTooManyPaths, e)
+			return
+		}
+	}
+	s.requestCounts[key] += e.effectiveRequestCount()
+	if s.portsByDestination[to] == nil {
+		s.portsByDestination[to] = map[string][]uint16{}
+	}
+	ports := s.portsByDestination[to][key.client]
+	if i, found := slices.BinarySearch(ports, port); !found && key.method != "" {
+		s.portsByDestination[to][key.client] = slices.Insert(ports, i, port)
+	}
+}
+
+// skipReason returns the reason why no rule can be generated for e, or "" if
+// one can.
+func skipReason(e *LogEntry, service istio.Object) string {
+	path, valid := normalizePath(e.Path)
+	switch client := e.clientName(); {
+	case e.WasDenied || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
+		return skipRejected
+	case service.Name == "" && (e.ServiceHost != "" || e.workload.Name != ""):
+		return skipUnknownDestination
+	case service.Name == "":
+		return skipNoService
+	case e.identityNotLogged:
+		return skipClientSideLog
+	case client == "nobody":
+		return skipNoIdentity
+	case client != "" && !isPolicyLiteral(client),
+		!e.TCP && e.RequestCount == 0 && (!valid || !isPolicyLiteral(path) || !isPolicyLiteral(e.Method)):
+		return skipNotExpressible
+	}
+	return ""
+}
+
+func (s *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
+	if s.SkippedByReason == nil {
+		s.SkippedByReason = map[string]int{}
+	}
+	s.SkippedByReason[reason] += e.effectiveRequestCount()
+}
+
+// isPolicyLiteral reports whether path is matched literally in a policy, both
+// by itself and within a path template. It accepts only the literal characters
+// of Envoy's uri_template.
+func isPolicyLiteral(path string) bool {
+	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
+		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
+			!strings.ContainsRune("/-._~%!$&'()+,;:@=", c)
+	})
+}
+
+// These thresholds determine how many sibling values a path segment must exceed
+// to be treated as a resource identifier instead of a page name. The threshold
+// is higher for the first segment, which must also be followed by another, as
+// in /{*}/orders. A path with only one segment is always a page, however many
+// there are, unless the segment is a number or a similar identifier.
+const (
+	wildcardSiblingThreshold    = 20
+	siblingThresholdAtCapacity  = 5
+	firstSegmentThresholdFactor = 5 // multiplies the threshold
+)
+
+// collapseSiblings replaces a path segment with a wildcard if it has more than
+// threshold distinct values among paths that are otherwise identical. It
+// returns the merged request counts.
+func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
+	for changed := true; changed; {
+		changed = false
+		type spot struct {
+			service policyDestination
+			around  string
+		}
+		// repeated: names seen more than once.
+		type siblings struct{ names, repeated map[string]bool }
+		values := map[spot]siblings{}
+		each := func(k observedRequestKey, f func(i int, at spot, segments []string) bool) {
+			segments := strings.Split(k.path, "/")
+			for i := len(segments) - 1; i > 0; i-- {
+				if segments[i] == segmentWildcard || segments[i] == "" || isPageSegment(segments[i]) ||
+					isSingleSegment(segments) && !isIDSegment(segments[i]) {
+					continue
+				}
+				around := strings.Join(segments[:i], "/") + "/\x00/" + strings.Join(segments[i+1:], "/")
+				if f(i, spot{k.service, around}, segments) {
+					return
+				}
+			}
+		}
+		for k, n := range all {
+			if k.method != "" {
+				each(k, func(i int, at spot, segments []string) bool {
+					if values[at].names == nil {
+						values[at] = siblings{map[string]bool{}, map[string]bool{}}
+					}
+					if values[at].names[segments[i]] || n > 1 {
+						values[at].repeated[segments[i]] = true
+					}
+					values[at].names[segments[i]] = true
+					return false
+				})
+			}
+		}
+		out := make(map[observedRequestKey]int, len(all))
+		for k, n := range all {
+			if k.method != "" {
+				each(k, func(i int, at spot, segments []string) bool {
+					limit := threshold
+					if i == 1 {
+						limit *= firstSegmentThresholdFactor
+					}
+					// Resource identifiers are requested repeatedly, whereas a
+					// scanner requests each page once.
+					if group := values[at]; len(group.names) <= limit || 2*len(group.repeated) < len(group.names) {
+						return false
+					}
+					segments[i] = segmentWildcard
+					k.path, changed = strings.Join(segments, "/"), true
+					return true
+				})
+			}
+			out[k] += n
+		}
+		all = out
+	}
+	return all
+}
+
+// A Policy is a generated AuthorizationPolicy that allows the observed traffic
+// to one Service.
+type GeneratedPolicy struct {
+	Service      istio.Object    `json:"-"`
+	TargetName   string          `json:"for"`
+	RequestCount int             `json:"requests"`
+	Rules        []GeneratedRule `json:"rules"`
+	// Name is the name of the AuthorizationPolicy.
+	Name string `json:"name"`
+	// SelectsPods is true if the policy selects the Service's pods instead of
+	// being enforced at its waypoint.
+	SelectsPods bool `json:"pods,omitempty"`
+	// Selector holds the labels of the Service's pods, if the mesh is known.
+	Selector map[string]string `json:"selector,omitempty"`
+	// EnforcedByZtunnel is true if ztunnel enforces the policy, which therefore
+	// has no HTTP conditions.
+	EnforcedByZtunnel bool `json:"ztunnel,omitempty"`
+	// WaypointIdentity is the identity of the Service's waypoint, which a
+	// policy for the pods admits. The policy's other rules are for clients that
+	// bypass the waypoint.
+	WaypointIdentity string `json:"waypoint,omitempty"`
+	// PodsUnprotected is true if the policy is enforced at a waypoint and no
+	// policy was generated for the pods, because the Service is not in the
+	// input.
+	PodsUnprotected bool `json:"podsOpen,omitempty"`
+	// RareOmitted lists the infrequent requests that the rules do not allow,
+	// and RareAllowed lists those that they do.
+	OmittedRareRequests []ObservedRequest `json:"rare,omitempty"`
+	AllowedRareRequests []ObservedRequest `json:"rareAllowed,omitempty"`
+	// DryRun adds the istio.io/dry-run annotation.
+	DryRun bool `json:"dryRun,omitempty"`
+}
+
+// A Rule allows a group of clients to perform the same operations.
+type GeneratedRule struct {
+	// Principals lists the clients. It is empty if the log has no identities.
+	Principals   []string    `json:"principals,omitempty"`
+	Operations   []Operation `json:"operations"`
+	RequestCount int         `json:"requests"`
+}
+
+// An Operation is a set of methods on a set of paths or, for non-HTTP
+// connections, a set of ports.
+type Operation struct {
+	Methods      []string `json:"methods,omitempty"`
+	Paths        []string `json:"paths,omitempty"`
+	NotPaths     []string `json:"notPaths,omitempty"`
+	Ports        []string `json:"ports,omitempty"`
+	RequestCount int      `json:"requests"`
+}
+
+// An ObservedRequest is one kind of request in the log, together with its
+// number of occurrences.
+type ObservedRequest struct {
+	Client string `json:"client,omitempty"`
+	Method string `json:"method,omitempty"`
+	Path   string `json:"path"` // the port, for a connection
+	Count  int    `json:"requests"`
+}
+
+// Policies returns the generated policies, sorted by Service.
+func (s *PolicyGenerator) Policies() []GeneratedPolicy {
+	all := map[policyDestination]map[observedRequestKey]int{}
+	for k, n := range collapseSiblingSegments(s.requestCounts, wildcardSiblingThreshold) {
+		if all[k.service] == nil {
+			all[k.service] = map[observedRequestKey]int{}
+		}
+		all[k.service][k] = n
+	}
+	services := map[string]istio.Object{}
+	for to := range all {
+		services[manifest.ObjectName(to.Object)] = to.Object
+	}
+	var out []GeneratedPolicy
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		out = append(out, s.policiesFor(services[name], all)...)
+	}
+	return out
+}
+
+// maxRareKinds is the maximum number of distinct rare requests that are allowed
+// for one client. A batch job has a few, and a scanner has hundreds.
+const maxRareRequestsPerClient = 20
+
+func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequestKey]int) GeneratedPolicy {
+	p := GeneratedPolicy{Service: to.Object, TargetName: manifest.ObjectName(to.Object), SelectsPods: to.enforcedAtPods}
+	for _, n := range all {
+		p.RequestCount += n
+	}
+	least := s.MinRequests
+	if least == 0 && p.RequestCount >= 30 {
+		least = max(3, min(p.RequestCount/1000, 10))
+	}
+	rareKinds := map[string]int{}
+	for k, n := range all {
+		if n < least {
+			rareKinds[k.client]++
+		}
+	}
+	clients := map[string]map[observedRequestKey]int{}
+	for _, k := range slices.SortedFunc(maps.Keys(all), compareRequestKeys) {
+		if all[k] < least {
+			// A rare request may be from a monthly job. It is allowed unless
+			// the rule would admit every client, or the client looks like a
+			// scanner.
+			e := ObservedRequest{k.client, k.method, k.path, all[k]}
+			if s.MinRequests > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsPerClient {
+				p.OmittedRareRequests = append(p.OmittedRareRequests, e)
+				continue
+			}
+			p.AllowedRareRequests = append(p.AllowedRareRequests, e)
+		}
+		if clients[k.client] == nil {
+			clients[k.client] = map[observedRequestKey]int{}
+		}
+		clients[k.client][k] = all[k]
+	}
+	slices.SortStableFunc(p.OmittedRareRequests, func(a, b ObservedRequest) int { return cmp.Compare(b.Count, a.Count) })
+	literal := literalPathsByTemplate(all)
+	restrictPorts := s.hasSeveralPorts(to)
+	rules := map[string]*GeneratedRule{}
+	var order []*GeneratedRule
+	for _, client := range slices.Sorted(maps.Keys(clients)) {
+		r := GeneratedRule{Operations: []Operation{}}
+		// Otherwise, the client may send anything.
+		if clients[client][observedRequestKey{service: to, client: client}] == 0 {
+			r.Operations = buildOperations(clients[client], literal)
+		} else if client == "" {
+			continue // The rule would allow everything.
+		}
+		for i := range r.Operations {
+			if op := &r.Operations[i]; len(op.Methods) > 0 && restrictPorts {
+				op.Ports = formatPorts(s.portsByDestination[to][client])
+			}
+		}
+		key := ""
+		for _, op := range r.Operations {
+			key += strings.Join(op.Methods, " ") + "\n" + strings.Join(op.Paths, " ") + "\n" +
+				strings.Join(op.NotPaths, " ") + "\n" + strings.Join(op.Ports, " ") + "\n\n"
+		}
+		if client == "" {
+			key = "everybody " + key
+		}
+		known := rules[key]
+		if known == nil {
+			known = &r
+			rules[key] = known
+			order = append(order, known)
+		} else {
+			for i := range r.Operations {
+				known.Operations[i].RequestCount += r.Operations[i].RequestCount
+			}
+		}
+		for _, n := range clients[client] {
+			known.RequestCount += n
+		}
+		if client != "" {
+			known.Principals = append(known.Principals, client)
+		}
+	}
+	for _, r := range order {
+		p.Rules = append(p.Rules, *r)
+	}
+	return p
+}
+
+func compareRequestKeys(a, b observedRequestKey) int {
+	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
+}
+
+// literalPathsByTemplate maps each wildcard path in all to the observed literal
+// paths that it also matches.
+func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string {
+	found := map[string]bool{}
+	var wide templateTrie
+	for k := range all {
+		if wide.add(k.path); k.method != "" && !strings.Contains(k.path, segmentWildcard) {
+			found[k.path] = true
+		}
+	}
+	out := map[string][]string{}
+	for _, path := range slices.Sorted(maps.Keys(found)) {
+		for _, template := range wide.matching(path) {
+			out[template] = append(out[template], path)
+		}
+	}
+	return out
+}
+
+// buildOperations converts counts, the requests of one client, to operations
+// that group paths by the methods used. A wildcard path excludes the literal
+// paths that it also matches but that the client did not request with those
+// methods.
+func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []Operation {
+	methods, count := map[string][]string{}, map[string]int{}
+	var out []Operation
+	ports := Operation{}
+	for _, k := range slices.SortedFunc(maps.Keys(counts), compareRequestKeys) {
+		if k.method == "" {
+			ports.Ports, ports.RequestCount = append(ports.Ports, k.path), ports.RequestCount+counts[k]
+			continue
+		}
+		methods[k.path] = append(methods[k.path], k.method)
+		count[k.path] += counts[k]
+	}
+	paths := slices.Sorted(maps.Keys(methods))
+	var own templateTrie
+	for _, path := range paths {
+		own.add(path)
+	}
+	// Omit literal paths that a wildcard path of the same client already
+	// allows.
+	for _, path := range paths {
+		if strings.Contains(path, segmentWildcard) {
+			continue
+		}
+		for _, other := range own.matching(path) {
+			if slices.Equal(methods[path], methods[other]) {
+				count[other] += count[path]
+				count[path] = 0
+				break
+			}
+		}
+	}
+	byMethods := map[string]int{}
+	for _, path := range paths {
+		if count[path] == 0 {
+			continue
+		}
+		var not []string
+		for _, l := range literal[path] {
+			if !isSubset(methods[path], methods[l]) {
+				not = append(not, l)
+			}
+		}
+		key := strings.Join(methods[path], " ") + "\n" + strings.Join(not, " ")
+		i, ok := byMethods[key]
+		if !ok {
+			i = len(out)
+			byMethods[key] = i
+			out = append(out, Operation{Methods: methods[path], NotPaths: not})
+		}
+		out[i].Paths, out[i].RequestCount = append(out[i].Paths, path), out[i].RequestCount+count[path]
+	}
+	if len(ports.Ports) > 0 {
+		out = append(out, ports)
+	}
+	return out
+}
+
+func isSubset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
+}

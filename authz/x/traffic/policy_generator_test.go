@@ -1,0 +1,75 @@
+package traffic_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+// TestGeneratorSkipsPathsOverLimit verifies that a log with more distinct paths
+// than can be tracked is read in linear time. The excess paths must be counted
+// as skipped without collapsing the tracked paths again for each entry.
+func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
+	const pages = 230_000
+	var log strings.Builder
+	for i := range pages {
+		fmt.Fprintf(&log,
+			`{"method":"GET","path":"/%s","response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", strings.Map(func(c rune) rune { return c - '0' + 'g' }, strconv.Itoa(i)))
+	}
+	r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &traffic.PolicyGenerator{}
+	if err := r.Read("access.log", strings.NewReader(log.String()), s.Add); err != nil {
+		t.Fatal(err)
+	}
+	left := 0
+	for _, n := range s.SkippedByReason {
+		left += n
+	}
+	if left == 0 || left >= pages/2 {
+		t.Errorf("%d of %d requests are left out: %v", left, pages, s.SkippedByReason)
+	}
+}
+
+// TestGeneratedPolicyMatchesEnforcer verifies that a policy is generated for
+// the proxy that will enforce it in the mesh, regardless of which proxy wrote
+// the log.
+func TestGeneratedPolicyMatchesEnforcer(t *testing.T) {
+	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: " +
+		"{app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: " +
+		"Namespace\nmetadata: {name: shop, labels: {%s}}\n"
+	for labels, want := range map[string]string{
+		"istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint": "targetRefs:",
+		"istio-injection: enabled": "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests from 1 " +
+			"client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
+		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n    to:\n    - " +
+			"operation: # 9 requests\n        ports:\n        - \"80\"\n$",
+	} {
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}},
+			manifest.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		all, _ := readLog(t, traffic.LogReaderOptions{},
+			strings.Repeat(
+				`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
+		s := traffic.PolicyGenerator{Mesh: set}
+		for i := range all {
+			s.Add(&all[i])
+		}
+		policies := s.Policies()
+		var text strings.Builder
+		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(text.String()+"$", want) {
+			t.Errorf("with %s it writes\n%s", labels, text.String())
+		}
+	}
+}

@@ -1,0 +1,246 @@
+package traffic
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+)
+
+// WriteYAML writes policies as manifests for kubectl, with comments that show
+// the traffic behind each rule. The map skipped holds the number of skipped
+// requests per reason.
+func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) error {
+	var b strings.Builder
+	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
+		"you apply them.\n")
+	if slices.ContainsFunc(policies, func(p GeneratedPolicy) bool {
+		return slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool { return len(r.Principals) == 0 })
+	}) {
+		b.WriteString("# The log has no client identities, so rules without \"from\" allow ALL clients. To log " +
+			"identities, add to accessLogFormat:\n" +
+			"# %FILTER_STATE(io.istio.peer_principal:PLAIN)% for waypoints, %DOWNSTREAM_PEER_URI_SAN% for sidecars.\n")
+	}
+	for _, reason := range keysByDescendingCount(skipped) {
+		fmt.Fprintf(&b, "# Skipped %s: %s\n", formatRequestCount(skipped[reason]), reason)
+	}
+	for i := range policies {
+		policies[i].writeYAML(&b)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func keysByDescendingCount(m map[string]int) []string {
+	var out []string
+	for k := range m {
+		out = append(out, k)
+	}
+	slices.SortFunc(out, func(a, b string) int {
+		if m[a] != m[b] {
+			return m[b] - m[a]
+		}
+		return strings.Compare(a, b)
+	})
+	return out
+}
+
+func formatRequestCount(n int) string {
+	if n == 1 {
+		return "1 request"
+	}
+	return fmt.Sprintf("%d requests", n)
+}
+
+func formatClientCount(n int) string {
+	switch n {
+	case 0:
+		return "unidentified clients"
+	case 1:
+		return "1 client"
+	}
+	return fmt.Sprintf("%d clients", n)
+}
+
+// maxRareListed is the maximum number of omitted rare requests that are listed
+// in a policy's comments.
+const maxListedRareRequests = 20
+
+func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {
+	if p.WaypointIdentity != "" {
+		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
+			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n",
+			p.TargetName)
+	} else {
+		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.TargetName)
+	}
+	if p.PodsUnprotected {
+		b.WriteString(
+			"# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
+	}
+	for i, e := range p.AllowedRareRequests {
+		if i == 0 {
+			b.WriteString("# These requests are allowed but rare. Check that they are legitimate:\n")
+		}
+		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)
+	}
+	for i, e := range p.OmittedRareRequests {
+		if i == 0 {
+			b.WriteString("# Omitted because they are too rare:\n")
+		}
+		if i == maxListedRareRequests {
+			fmt.Fprintf(b, "#   and %d more\n", len(p.OmittedRareRequests)-i)
+			break
+		}
+		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)
+	}
+	fmt.Fprintf(b, `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata:
+  name: %s
+  namespace: %s
+%sspec:
+`, yamlScalar(p.Name), yamlScalar(p.Service.Namespace), p.annotationsYAML())
+	if p.EnforcedByZtunnel && p.WaypointIdentity == "" {
+		b.WriteString("  # The Service has no waypoint and ztunnel cannot inspect HTTP, so these clients may send " +
+			"any request.\n")
+	}
+	if len(p.Selector) > 0 {
+		b.WriteString("  selector:\n    matchLabels:\n")
+		for _, name := range slices.Sorted(maps.Keys(p.Selector)) {
+			fmt.Fprintf(b, "      %s: %s\n", yamlScalar(name), yamlScalar(p.Selector[name]))
+		}
+	} else if p.SelectsPods {
+		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
+			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n",
+			yamlScalar(p.Service.Name))
+	} else {
+		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind,
+			yamlScalar(p.Service.Group), yamlScalar(p.Service.Name))
+	}
+	if len(p.Rules) == 0 {
+		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
+		return
+	}
+	b.WriteString("  rules:\n")
+	for i, r := range p.Rules {
+		if i == 0 && p.WaypointIdentity != "" {
+			b.WriteString("  # The waypoint\n")
+		} else {
+			fmt.Fprintf(b, "  # %s from %s\n", formatRequestCount(r.RequestCount), formatClientCount(len(r.Principals)))
+		}
+		r.writeYAML(b)
+	}
+}
+
+// annotationsYAML returns the policy's annotations as YAML. If a wildcard path
+// has exceptions, the annotations disable the path-bypass lint rule: the
+// exceptions can be bypassed, but removing them would allow more.
+func (p *GeneratedPolicy) annotationsYAML() string {
+	var text string
+	if p.DryRun {
+		text += "    " + istio.DryRun + ": \"true\"\n"
+	}
+	var rules, reasons []string
+	if slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool {
+		return slices.ContainsFunc(r.Operations, func(o Operation) bool { return len(o.NotPaths) > 0 })
+	}) {
+		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths excludes paths that the log shows "+
+			"only for other clients")
+	}
+	if p.WaypointIdentity != "" && len(p.Rules) > 1 {
+		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
+	}
+	if len(rules) > 0 {
+		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","),
+			strings.Join(reasons, "; "))
+	}
+	if text == "" {
+		return ""
+	}
+	return "  annotations:\n" + text
+}
+
+func (e ObservedRequest) String() string {
+	s := e.Method + " " + e.Path
+	if e.Path == "" {
+		s = "a call"
+	} else if e.Method == "" {
+		s = "a connection to port " + e.Path
+	}
+	if e.Client != "" {
+		s += " from " + e.Client
+	}
+	if strings.ContainsFunc(s, func(c rune) bool { return !strconv.IsPrint(c) }) {
+		return strconv.Quote(s)
+	}
+	return s
+}
+
+func (r *GeneratedRule) writeYAML(b *strings.Builder) {
+	start := "  - "
+	if len(r.Principals) > 0 {
+		b.WriteString("  - from:\n    - source:\n        principals:\n")
+		for _, p := range r.Principals {
+			fmt.Fprintf(b, "        - %s\n", yamlScalar(p))
+		}
+		start = "    "
+	}
+	if len(r.Operations) == 0 {
+		return
+	}
+	fmt.Fprintf(b, "%sto:\n", start)
+	for _, op := range r.Operations {
+		fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.RequestCount))
+		if len(op.Methods) > 0 {
+			fmt.Fprintf(b, "        methods: [%s]\n", strings.Join(yamlScalars(op.Methods), ", "))
+		}
+		for _, l := range []struct {
+			name   string
+			values []string
+		}{{"paths", op.Paths}, {"notPaths", op.NotPaths}, {"ports", op.Ports}} {
+			if len(l.values) > 0 {
+				fmt.Fprintf(b, "        %s:\n", l.name)
+				for _, v := range yamlScalars(l.values) {
+					fmt.Fprintf(b, "        - %s\n", v)
+				}
+			}
+		}
+	}
+}
+
+func yamlScalars(all []string) []string {
+	out := make([]string, len(all))
+	for i, s := range all {
+		out[i] = yamlScalar(s)
+	}
+	return out
+}
+
+// yamlScalar formats s as a YAML string. It returns s unchanged if that is
+// unambiguous, and quotes it as JSON otherwise.
+func yamlScalar(s string) string {
+	plain := s != "" && (s[0] == '/' || s[0] >= 'a' && s[0] <= 'z' || s[0] >= 'A' && s[0] <= 'Z')
+	for _, c := range s {
+		plain = plain &&
+			(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("/-._~", c))
+	}
+	switch strings.ToLower(s) {
+	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":
+		plain = false
+	}
+	if plain {
+		return s
+	}
+	quoted, err := json.Marshal(s)
+	if err != nil {
+		return strconv.Quote(s)
+	}
+	return string(quoted)
+}

@@ -1,0 +1,372 @@
+package traffic_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+const istioLogLine = `[2026-12-21T18:00:00.000Z] "GET /cart/1?x=1 HTTP/2" 200 - via_upstream - "-" 0 5 1 1 "-" "curl/8" "id" "cart:80" "10.244.215.11:8080" ` +
+	`inbound-vip|80|http|cart.shop.svc.cluster.local 10.0.0.1:1 10.96.180.183:80 10.244.51.81:50024 - default`
+
+func readLog(t *testing.T, o traffic.LogReaderOptions, log string) ([]traffic.LogEntry, traffic.ReadStats) {
+	t.Helper()
+	r, err := traffic.NewLogReader(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []traffic.LogEntry
+	if err := r.Read("log", strings.NewReader(log), func(e *traffic.LogEntry) { all = append(all, *e) }); err != nil {
+		t.Fatal(err)
+	}
+	return all, r.Stats
+}
+
+// TestReadLogFormats verifies that the same request is read from each common
+// log format.
+func TestReadLogFormats(t *testing.T) {
+	const json = `{"method":"GET","path":"/cart/1?x=1","authority":"cart:80","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`
+	for _, c := range []struct {
+		name, log string
+		options   traffic.LogReaderOptions
+		lacks     traffic.AttributeSet
+	}{
+		{"Istio's text", istioLogLine, traffic.LogReaderOptions{}, traffic.Identity},
+		{
+			"with a reason at its end", istioLogLine + ` "no ALLOW policy \"matches\""`, traffic.LogReaderOptions{},
+			traffic.Identity,
+		},
+		{"kubectl logs --timestamps", "2026-12-21T18:00:00.1Z " + istioLogLine, traffic.LogReaderOptions{}, 0},
+		{"kubectl logs --prefix", "[pod/waypoint-7/istio-proxy] " + istioLogLine, traffic.LogReaderOptions{}, 0},
+		{"containerd's", "2026-12-21T18:00:00.1Z stdout F " + istioLogLine, traffic.LogReaderOptions{}, 0},
+		{"docker's", fmt.Sprintf(`{"log":%q,"stream":"stdout"}`, istioLogLine+"\n"), traffic.LogReaderOptions{}, 0},
+		{"with CRLF and a mark", "\ufeff" + istioLogLine + "\r\n", traffic.LogReaderOptions{}, 0},
+		{"of PowerShell", utf16Text(istioLogLine + "\r\n" + istioLogLine), traffic.LogReaderOptions{}, 0},
+		{"with CR alone", istioLogLine + "\r" + istioLogLine, traffic.LogReaderOptions{}, 0},
+		{
+			"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local",
+				"inbound|8080||", ":50024 -",
+				":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(istioLogLine),
+			traffic.LogReaderOptions{}, traffic.Identity,
+		},
+		{"Istio's JSON", json, traffic.LogReaderOptions{}, traffic.Identity},
+		{"JSON in an array", "[\n" + json + ",\n" + json + "]", traffic.LogReaderOptions{}, 0},
+		{"JSON in a collector's object", `{"jsonPayload":` + json + `,"host":"node-1"}`, traffic.LogReaderOptions{}, 0},
+		{
+			"names of OpenTelemetry",
+			`{"attributes":{"http.request.method":"GET","url.path":"/cart/1?x=1","host":"cart:80","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}}`, traffic.LogReaderOptions{}, 0,
+		},
+		{
+			"names of one's own",
+			`{"what":"GET","where":"/cart/1?x=1","authority":"cart:80","cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
+			traffic.LogReaderOptions{JSONFieldKeys: map[string]string{"method": "what", "path": "where"}}, 0,
+		},
+		{"a format of one's own",
+			"GET;/cart/1?x=1;cart:80;outbound|80||cart.shop.svc.cluster.local;spiffe://cluster.local/ns/web/sa/a",
+			traffic.LogReaderOptions{
+				Format: "%REQ(:METHOD)%;%REQ(:PATH)%;%REQ(:AUTHORITY)%;%UPSTREAM_CLUSTER%;%DOWNSTREAM_PEER_URI_SAN%",
+			}, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			all, stats := readLog(t, c.options, c.log)
+			if len(all) == 0 {
+				t.Fatalf("%+v", stats)
+			}
+			e := all[0]
+			if o, ok := e.ServiceObject(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok ||
+				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
+				t.Errorf("%+v", e)
+			}
+			if e.KnownFields&c.lacks != 0 {
+				t.Errorf("it has the %s", e.KnownFields&c.lacks)
+			}
+		})
+	}
+}
+
+// utf16Text encodes s as PowerShell does, in UTF-16 with a byte order mark.
+func utf16Text(s string) string {
+	var b []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + s)) {
+		b = binary.LittleEndian.AppendUint16(b, unit)
+	}
+	return string(b)
+}
+
+// TestClientCannotForgeFields verifies that a crafted user agent cannot
+// override the fields that follow it in the line.
+func TestClientCannotForgeFields(t *testing.T) {
+	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
+	all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
+	if len(all) != 1 || all[0].Host != "cart:80" || all[0].ServiceHost != "cart.shop.svc.cluster.local" {
+		t.Errorf("%+v", all)
+	}
+}
+
+// TestReadTCPConnection verifies that a line without a method and path is read
+// as a TCP connection and yields a rule for its port.
+func TestReadTCPConnection(t *testing.T) {
+	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ",
+		" 0 ").Replace(istioLogLine)
+	all, stats := readLog(t, traffic.LogReaderOptions{}, tcp)
+	if len(all) != 1 || !all[0].TCP || all[0].Port != 3306 {
+		t.Fatalf("%+v %+v", all, stats)
+	}
+	var s traffic.PolicyGenerator
+	s.Add(&all[0])
+	if p := s.Policies(); len(p) != 1 || fmt.Sprint(p[0].Rules[0].Operations[0].Ports) != "[3306]" {
+		t.Errorf("%+v", p)
+	}
+}
+
+// TestNonEntryLinesAreCounted verifies that unparsable lines are counted
+// separately from the lines of the proxy's own log.
+func TestNonEntryLinesAreCounted(t *testing.T) {
+	log := strings.Join([]string{
+		istioLogLine, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected",
+		"[2026-12-21 18:00:00.123][12][warning][config] text", `time=2026 level=INFO msg="request denied"`,
+		"something else", `{"a": 1}`, strings.Repeat("x", 2<<20),
+		strings.Replace(istioLogLine, "/cart/1", "/cart/\xff", 1),
+	}, "\n")
+	all, stats := readLog(t, traffic.LogReaderOptions{}, log)
+	if len(all) != 1 || stats.ProxyLogLines != 4 || stats.UnparsedLines != 4 || len(stats.UnparsedExamples) != 3 ||
+		stats.UnparsedExamples[0].Line != 6 {
+		t.Errorf("%d entries, %+v", len(all), stats)
+	}
+}
+
+// TestReadGzippedLog verifies that a compressed log is read, and that one which
+// is still being written is read up to the point where it ends.
+func TestReadGzippedLog(t *testing.T) {
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	if _, err := z.Write([]byte(strings.Repeat(istioLogLine+"\n", 1000))); err != nil {
+		t.Fatal(err)
+	}
+	if err := z.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 1 {
+		t.Errorf("%d entries, %+v", len(all), stats)
+	}
+	if err := z.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 0 {
+		t.Errorf("%d entries, %+v", len(all), stats)
+	}
+}
+
+// TestReplayWithMissingAttributes verifies that, if the log lacks an attribute
+// that a policy uses, a request is allowed or denied only if the attribute's
+// value makes no difference.
+func TestReplayWithMissingAttributes(t *testing.T) {
+	for _, c := range []struct {
+		spec   string
+		want   traffic.Decision
+		reason string
+	}{
+		{`{rules: [{to: [{operation: {methods: [GET]}}]}]}`, traffic.Allowed, ""},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET]}}]}]}`, traffic.Unknown,
+			"client identity",
+		},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [POST]}}]}]}`,
+			traffic.Denied, "method",
+		},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {methods: [GET]}}]}]}`,
+			traffic.Allowed, "",
+		},
+		{`{action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]}`, traffic.Unknown, "client identity"},
+		{
+			`{action: DENY, rules: [{from: [{source: {notNamespaces: [web]}}], to: [{operation: {paths: [/other]}}]}]}`,
+			traffic.Allowed, "",
+		},
+		{
+			`{action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {paths: ["/cart/*"]}}]}]}`, traffic.Denied, "rules[1]",
+		},
+		{`{rules: [{when: [{key: "request.headers[x-team]", values: [a]}]}]}`, traffic.Unknown, "other headers"},
+		{`{rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]}`, traffic.Unknown, "tokens"},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}, {source: {remoteIpBlocks: [10.244.0.0/16]}}]}]}`,
+			traffic.Allowed, "",
+		},
+	} {
+		set, err := manifest.Read([]manifest.SourceFile{
+			{
+				Name: "p.yaml",
+				Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, " +
+					"namespace: shop}\nspec:\n  " +
+					strings.Replace(c.spec, "{", `{targetRefs: [{kind: Service, group: "", name: cart}], `, 1)),
+			},
+		},
+			manifest.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := traffic.Replayer{Set: set}
+		all, _ := readLog(t, traffic.LogReaderOptions{}, istioLogLine)
+		a, err := p.Decide(&all[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		reason := ""
+		if a.Explain != nil {
+			reason = a.Explain()
+		}
+		if a.Decision != c.want || !strings.Contains(reason, c.reason) {
+			t.Errorf("%s: %s %s, want %s %s", c.spec, a.Decision, reason, c.want, c.reason)
+		}
+	}
+}
+
+// TestReplayRejectsUnknownHost verifies that a request to an external host is
+// not attributed to the only Service that has policies.
+func TestReplayRejectsUnknownHost(t *testing.T) {
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(`
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: p, namespace: shop}
+spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for host, want := range map[string]bool{"cart.shop.svc.cluster.local": true, "api.example.com": false} {
+		all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
+		p := traffic.Replayer{Set: set}
+		if _, err := p.Decide(&all[0]); (err == nil) != want {
+			t.Errorf("%s: %v", host, err)
+		}
+	}
+}
+
+// FuzzRead verifies that no input crashes the reader, that each line is counted
+// exactly once, and that the generated policies can be parsed.
+func FuzzRead(f *testing.F) {
+	f.Add(istioLogLine)
+	f.Add(`{"log":"{\"method\":\"GET\",\"path\":\"/\"}"}`)
+	f.Add("[] \"- - -\" 0")
+	f.Fuzz(func(t *testing.T, line string) {
+		r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var s traffic.PolicyGenerator
+		if err := r.Read("log", strings.NewReader(line), s.Add); err != nil {
+			return
+		}
+		if n := r.Stats.EntryCount + r.Stats.ProxyLogLines + r.Stats.UnparsedLines; n != r.Stats.LineCount {
+			t.Errorf("%+v", r.Stats)
+		}
+		var out strings.Builder
+		policies := s.Policies()
+		if err := traffic.WriteYAML(&out, policies, s.SkippedByReason); err != nil {
+			t.Fatal(err)
+		}
+		if set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(out.String())}},
+			manifest.Options{}); err != nil || len(set.Policies) != len(policies) {
+			t.Errorf("%v in\n%s", err, &out)
+		}
+	})
+}
+
+// TestReroutedRequestKeepsCalledService verifies that an entry names the
+// Service that the client called, although a waypoint's log names the Service
+// that a route selected.
+func TestReroutedRequestKeepsCalledService(t *testing.T) {
+	log := ""
+	for _, l := range []string{
+		// Address not yet known: use the host.
+		"cart:80 inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
+		// The address is now known.
+		"cart.shop inbound-vip|80|http|cart.shop.svc.cluster.local 10.96.0.10:80",
+		// The client's host is ignored.
+		"stock inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
+		// An external host name.
+		"shop.example.com inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
+		"cart - 10.96.0.10:80", // a redirect
+		"shop.example.com inbound-vip|80|http|stock.shop.svc.cluster.local 10.96.0.11:80",
+		"cart inbound|8080|| 10.244.1.7:8080", // a sidecar
+	} {
+		log += "GET / " + l + "\n"
+	}
+	r, err := traffic.NewLogReader(traffic.LogReaderOptions{
+		Format: "%REQ(:METHOD)% %REQ(:PATH)% %REQ(:AUTHORITY)% %UPSTREAM_CLUSTER% %DOWNSTREAM_LOCAL_ADDRESS%",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	if err := r.Read("log", strings.NewReader(log), func(e *traffic.LogEntry) {
+		name, _, _ := strings.Cut(e.ServiceHost, ".")
+		got = append(got, fmt.Sprint(name, ":", e.Port))
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if want := "[cart:80 cart:80 cart:80 cart:80 cart:80 stock:80 :8080]"; fmt.Sprint(got) != want ||
+		r.Stats.ReroutedRequests != 3 {
+		t.Errorf("%v, %d routed; want %s", got, r.Stats.ReroutedRequests, want)
+	}
+}
+
+// TestIndentedJSON verifies that multi-line JSON objects, as jq and editors
+// write them, are read both by themselves and in arrays.
+func TestIndentedJSON(t *testing.T) {
+	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
+	for name, c := range map[string]struct {
+		log     string
+		entries int
+		cut     bool
+	}{
+		"objects":        {one + "\n" + one + "\n", 2, false},
+		"an array":       {"\ufeff[\n" + one + ",\n" + one + "\n]\n", 2, false},
+		"several arrays": {"[\n" + one + "]\n[" + one + "]", 2, false},
+		"an empty array": {"[\n]\n", 0, false},
+		"cut":            {"[\n" + one + ",\n" + one[:20], 1, true},
+		"on one line":    {"[" + `{"method": "GET", "path": "/"}` + "]", 1, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			all, stats := readLog(t, traffic.LogReaderOptions{}, c.log)
+			if len(all) != c.entries || (len(stats.TruncatedFiles) > 0) != c.cut || stats.UnparsedLines > 0 {
+				t.Errorf("%d entries, %+v", len(all), stats)
+			}
+		})
+	}
+}
+
+// TestReplayCustomPolicyOnUnloggedHeader verifies that a CUSTOM policy with a
+// condition on an unlogged header can be replayed. Such a rule cannot be
+// disabled with an identity condition, which CUSTOM policies do not support.
+func TestReplayCustomPolicyOnUnloggedHeader(t *testing.T) {
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(`
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: login, namespace: shop}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  action: CUSTOM
+  provider: {name: login}
+  rules: [{when: [{key: "request.headers[x-session]", values: ["*"]}]}]
+`)}}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries, _ := readLog(t, traffic.LogReaderOptions{}, istioLogLine)
+	if len(entries) != 1 {
+		t.Fatal("no entry")
+	}
+	p := &traffic.Replayer{Set: set}
+	result, err := p.Decide(&entries[0])
+	if err != nil || result.Decision != traffic.Allowed {
+		t.Errorf("%+v %v", result, err)
+	}
+}

@@ -1,0 +1,156 @@
+package traffic
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A Report summarizes the decisions that policies would make for the requests
+// in a log.
+type ReplayReport struct {
+	// Allowed, Denied and Unknown count the requests with each decision.
+	AllowedCount int `json:"allowed"`
+	DeniedCount  int `json:"denied"`
+	UnknownCount int `json:"unknown"`
+	// Groups lists the denied requests and those with an unknown decision or,
+	// if two sets of policies are compared, the requests whose decision
+	// changes. After [Report.SortGroups], the most frequent group is first.
+	Groups []*RequestGroup `json:"groups"`
+	// AllowedBy counts the allowed requests by deciding rule. The key "" counts
+	// requests to which no policy applies, or that are allowed only because no
+	// DENY policy matches.
+	AllowedCountByRule map[string]int `json:"allowedBy"`
+	// UngroupedCount counts the requests that are not in Groups because the
+	// limit of 1,000 groups was reached.
+	UngroupedCount int `json:"more,omitempty"`
+
+	groupsByKey map[requestGroupKey]*RequestGroup
+}
+
+// A Group is a set of similar requests from one client that all have the same
+// decision.
+type RequestGroup struct {
+	requestGroupKey
+	Count int `json:"count"`
+	// FailedCount counts the requests in the group that were logged with a
+	// response status of 400 or higher.
+	FailedCount int `json:"failed,omitempty"`
+	// Reason explains the decision for the first request in the group.
+	Reason string `json:"why,omitempty"`
+	// Example describes the first request in the group, as formatted by
+	// [query.Query.String].
+	Example string `json:"example"`
+	// FromMetrics is true if the requests were derived from metrics, which have
+	// no method or path.
+	FromMetrics bool `json:"summary,omitempty"`
+}
+
+type requestGroupKey struct {
+	// Before is the decision of the previous policies if two sets are compared.
+	PreviousDecision Decision `json:"before,omitempty"`
+	Decision         Decision `json:"verdict"`
+	// Client is the client's identity. It is "nobody" for a client without an
+	// identity, and empty if the log does not record identities.
+	Client string `json:"client,omitempty"`
+	// Service is the destination, such as Service/shop/cart. It is empty if the
+	// log does not identify the destination.
+	Service string `json:"service,omitempty"`
+	Method  string `json:"method,omitempty"`
+	// Path is the request path, with numbers and other identifiers replaced by
+	// {*}.
+	Path string `json:"path,omitempty"`
+	// DecidedBy is the deciding rule. It is empty if no rule matches.
+	DecidedBy string `json:"by,omitempty"`
+}
+
+const maxRequestGroups = 1000
+
+// Add counts the entry e, whose result is a. If two sets of policies are
+// compared, before is the result under the previous set. Otherwise it is nil.
+func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) {
+	switch a.Decision {
+	case Allowed:
+		r.AllowedCount += e.effectiveRequestCount()
+		if r.AllowedCountByRule == nil {
+			r.AllowedCountByRule = map[string]int{}
+		}
+		by := a.DecidedBy
+		if a.Provider != "" {
+			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q allows it", a.Provider)
+		}
+		r.AllowedCountByRule[by] += e.effectiveRequestCount()
+	case Denied:
+		r.DeniedCount += e.effectiveRequestCount()
+	case Unknown:
+		r.UnknownCount += e.effectiveRequestCount()
+	}
+	if previous == nil && a.Decision == Allowed || previous != nil && previous.Decision == a.Decision {
+		return
+	}
+	key := requestGroupKey{Decision: a.Decision, Client: e.clientName(), Service: e.targetName(), DecidedBy: a.DecidedBy}
+	if previous != nil {
+		key.PreviousDecision = previous.Decision
+	}
+	if !e.TCP && e.RequestCount == 0 {
+		path, _ := normalizePath(e.Path)
+		key.Method, key.Path = e.Method, replaceIDsWithWildcards(path)
+	}
+	g := r.groupsByKey[key]
+	if g == nil {
+		if len(r.groupsByKey) == maxRequestGroups {
+			r.UngroupedCount += e.effectiveRequestCount()
+			return
+		}
+		g = &RequestGroup{requestGroupKey: key, Example: e.String(), FromMetrics: e.RequestCount > 0}
+		if explain := a.Explain; explain != nil {
+			g.Reason = explain()
+		} else if previous != nil && previous.Explain != nil {
+			g.Reason = "before: " + previous.Explain()
+			if previous.Decision == Unknown {
+				g.Reason = "the previous decision depended on the " + previous.Explain()
+			}
+		}
+		if r.groupsByKey == nil {
+			r.groupsByKey = map[requestGroupKey]*RequestGroup{}
+		}
+		r.groupsByKey[key] = g
+		r.Groups = append(r.Groups, g)
+	}
+	g.Count += e.effectiveRequestCount()
+	if e.Status >= 400 {
+		g.FailedCount++
+	}
+}
+
+// SortGroups sorts r.Groups by descending request count. Call it after the last
+// call to Add.
+func (r *ReplayReport) SortGroups() {
+	slices.SortStableFunc(r.Groups, func(a, b *RequestGroup) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count),
+			strings.Compare(a.Service+a.Path+a.Method+a.Client, b.Service+b.Path+b.Method+b.Client))
+	})
+}
+
+func (e *LogEntry) clientName() string {
+	switch {
+	case e.KnownFields&Identity == 0:
+		return ""
+	case e.ClientIdentity == "":
+		return "nobody"
+	}
+	return strings.TrimPrefix(e.ClientIdentity, "spiffe://")
+}
+
+func (e *LogEntry) targetName() string {
+	if o, ok := e.ServiceObject(); ok {
+		return manifest.ObjectName(o)
+	}
+	if e.ServiceHost == "" && e.workload.Name != "" {
+		return manifest.ObjectName(e.workload)
+	}
+	return e.ServiceHost
+}

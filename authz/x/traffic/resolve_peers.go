@@ -1,0 +1,73 @@
+package traffic
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// ResolveIdentity fills in a missing client identity from the Pod in set that
+// has the client's address. It reports whether it did so.
+func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
+	if set == nil || e.KnownFields&Identity != 0 || e.KnownFields&SourceIP == 0 {
+		return false
+	}
+	principal := set.PrincipalForIP(e.SourceIP)
+	if principal != "" {
+		e.KnownFields, e.ClientIdentity, e.identityNotLogged = e.KnownFields|Identity, principal, false
+	}
+	return principal != ""
+}
+
+// Destination returns the Service or ServiceEntry that was called. A call to a
+// pod's own address belongs to the first Service that selects the pod. If set
+// is nil, only the host names of Services are recognized.
+func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
+	o, isService := e.ServiceObject()
+	if set == nil || isService && set.Service(o) != nil {
+		return o, isService
+	}
+	if serviceEntry, ok := set.ServiceEntryFor(e.ServiceHost, e.namespace); ok {
+		return serviceEntry, true
+	}
+	if e.ServiceHost == "" && e.workload.Name != "" {
+		isCalled := func(w *istio.Workload) bool { return w.Name == e.workload.Name }
+		for _, s := range set.Mesh.Services {
+			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 &&
+				slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
+				return s.Object, true
+			}
+		}
+	}
+	return o, isService
+}
+
+// Target returns the object whose policies apply to e. This is normally the
+// result of [Entry.Destination], but it is the workload if the metrics show
+// that the call did not pass through its Service's waypoint.
+func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
+	o, ok := e.Destination(set)
+	if e.workload.Name == "" {
+		return o, ok
+	}
+	if s := set.Service(o); e.ServiceHost == "" ||
+		s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint)) {
+		return e.workload, true
+	}
+	return o, ok
+}
+
+// IsFrom reports whether the client has the given identity.
+func (e *LogEntry) HasClientIdentity(principal string) bool {
+	return e.KnownFields&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
+}
+
+// requestCount returns the number of requests that e represents.
+func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
+
+// IdentityByAddressNote is the warning to show if [Entry.ResolveIdentity]
+// supplied an identity.
+const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address " +
+	"can result in the wrong identity"

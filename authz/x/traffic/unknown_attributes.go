@@ -1,0 +1,202 @@
+package traffic
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// assumeUnknownAttributes rewrites policies for requests of which only the
+// attributes in has are known. Each condition on another attribute is assumed
+// to match if unknownMatches returns true for the policy's action, and not to
+// match otherwise. The function also returns the unknown attributes that the
+// policies refer to.
+//
+// Rules keep their indexes, so that decisions name the rule in the original
+// file.
+func assumeUnknownAttributes(
+	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
+) (out []istio.Policy, missing AttributeSet) {
+	for _, p := range policies {
+		a := unknownAttributeResolver{knownFields: knownFields, assumeUnknownMatches: unknownMatches(p.Spec.GetAction())}
+		a.assumeAgainstRequest = a.assumeUnknownMatches != assumePermissive(p.Spec.GetAction())
+		spec := proto.CloneOf(p.Spec)
+		// Keep the original selector, because a copy may select different pods.
+		// See istio.SelectsNobody.
+		spec.Selector = p.Spec.GetSelector()
+		for i, rule := range spec.GetRules() {
+			if !a.simplifyRule(rule) {
+				spec.Rules[i] = neverMatchingRule(spec.GetAction())
+			}
+		}
+		missing |= a.missingFields
+		p.Spec = spec
+		out = append(out, p)
+	}
+	return out, missing
+}
+
+// assumePermissive resolves unknown conditions in favor of allowing a request:
+// they match only in ALLOW policies. assumeStrict does the opposite.
+func assumePermissive(a policyAction) bool {
+	return a == securityv1beta1.AuthorizationPolicy_ALLOW
+}
+
+func assumeStrict(a policyAction) bool { return !assumePermissive(a) }
+
+// neverMatchingRule returns a rule that matches no request at any proxy, for a
+// policy with the given action. CUSTOM policies need a different rule because
+// they cannot match on identities.
+func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
+	if of == securityv1beta1.AuthorizationPolicy_CUSTOM {
+		return &securityv1beta1.Rule{
+			To: []*securityv1beta1.Rule_To{
+				{
+					Operation: &securityv1beta1.Operation{
+						Paths: []string{"/nobody.invalid"}, Hosts: []string{"nobody.invalid"}, Ports: []string{"65535"},
+					},
+				},
+			},
+		}
+	}
+	return &securityv1beta1.Rule{
+		From: []*securityv1beta1.Rule_From{
+			{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}},
+		},
+	}
+}
+
+type policyAction = securityv1beta1.AuthorizationPolicy_Action
+
+type unknownAttributeResolver struct {
+	knownFields, missingFields AttributeSet
+	assumeUnknownMatches       bool
+	assumeAgainstRequest       bool
+}
+
+// shouldDrop reports whether a condition on the attribute f must be removed
+// because the log does not contain f. It also records an unknown f in
+// a.missingFields.
+func (a *unknownAttributeResolver) shouldDropCondition(f AttributeSet) bool {
+	if a.knownFields&f != 0 {
+		return false
+	}
+	a.missingFields |= f
+	// Proxies already resolve an unknown address or port against the request,
+	// so in strict mode such a condition is kept. Without it, the rest of the
+	// rule might have no condition that ztunnel evaluates.
+	return !a.assumeAgainstRequest || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+}
+
+// simplifyRule removes the conditions on unknown attributes from r. It returns
+// false if the rule cannot match under the assumption.
+func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
+	if len(r.GetFrom()) > 0 {
+		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
+			return !a.clearUnknownLists(sourceValueLists(f.GetSource()))
+		})
+		if len(r.From) == 0 {
+			return false
+		}
+		if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
+			return proto.Size(f.GetSource()) == 0
+		}) {
+			r.From = nil // one entry now matches every client
+		}
+	}
+	if len(r.GetTo()) > 0 {
+		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
+			return !a.clearUnknownLists(operationValueLists(t.GetOperation()))
+		})
+		if len(r.To) == 0 {
+			return false
+		}
+		if slices.ContainsFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
+			return proto.Size(t.GetOperation()) == 0
+		}) {
+			r.To = nil
+		}
+	}
+	dropped := false
+	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
+		if !a.shouldDropCondition(attributeForConditionKey(c.GetKey())) {
+			return false
+		}
+		dropped = true
+		return true
+	})
+	return !dropped || a.assumeUnknownMatches
+}
+
+// clearUnknownLists clears the value lists of unknown attributes. It returns
+// false if the from or to entry that contains them cannot match under the
+// assumption.
+func (a *unknownAttributeResolver) clearUnknownLists(all []attributeValueList) bool {
+	ok := true
+	for _, l := range all {
+		if len(*l.values) > 0 && a.shouldDropCondition(l.field) {
+			*l.values = nil
+			ok = a.assumeUnknownMatches
+		}
+	}
+	return ok
+}
+
+type attributeValueList struct {
+	field  AttributeSet
+	values *[]string
+}
+
+func sourceValueLists(s *securityv1beta1.Source) []attributeValueList {
+	if s == nil {
+		return nil
+	}
+	return []attributeValueList{
+		{Identity, &s.Principals}, {Identity, &s.NotPrincipals}, {Identity, &s.Namespaces},
+		{Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
+		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains},
+		{SourceIP, &s.IpBlocks}, {SourceIP, &s.NotIpBlocks},
+		{RemoteIP, &s.RemoteIpBlocks}, {RemoteIP, &s.NotRemoteIpBlocks}, {neverLogged, &s.RequestPrincipals},
+		{neverLogged, &s.NotRequestPrincipals},
+	}
+}
+
+func operationValueLists(o *securityv1beta1.Operation) []attributeValueList {
+	if o == nil {
+		return nil
+	}
+	return []attributeValueList{
+		{Host, &o.Hosts}, {Host, &o.NotHosts}, {Port, &o.Ports}, {Port, &o.NotPorts}, {Method, &o.Methods},
+		{Method, &o.NotMethods}, {Path, &o.Paths}, {Path, &o.NotPaths},
+	}
+}
+
+func attributeForConditionKey(key string) AttributeSet {
+	switch {
+	case key == "source.ip":
+		return SourceIP
+	case key == "remote.ip":
+		return RemoteIP
+	case key == "destination.ip":
+		return DestinationIP
+	case key == "destination.port":
+		return Port
+	case key == "connection.sni":
+		return SNI
+	case strings.HasPrefix(key, "source."):
+		return Identity
+	case strings.EqualFold(key, "request.headers[user-agent]"):
+		return UserAgent
+	case strings.EqualFold(key, "request.headers[:authority]"), strings.EqualFold(key, "request.headers[host]"):
+		return Host
+	case strings.EqualFold(key, "request.headers[:method]"):
+		return Method
+	case strings.EqualFold(key, "request.headers[:path]"):
+		return Path
+	}
+	return neverLogged
+}

@@ -1,0 +1,131 @@
+package witness
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A candidate is a value to try for one dimension. Most dimensions use the text
+// field. Tokens, claims and metadata can use the other fields.
+type candidateValue struct {
+	text            string
+	absent          bool
+	structuredValue any // non-string claim or metadata value
+	token           tokenIdentity
+	dedupeKey       string // equality key; set by dedupeCandidates
+}
+
+// A tokenIdentity is the issuer and subject of a JWT.
+type tokenIdentity struct{ issuer, subject string }
+
+func stringCandidates(list ...string) []candidateValue {
+	var out []candidateValue
+	for _, s := range list {
+		out = append(out, candidateValue{text: s})
+	}
+	return out
+}
+
+// dedupeCandidates returns list without duplicates, with the id of each
+// candidate set.
+func dedupeCandidates(list []candidateValue) []candidateValue {
+	seen := map[string]bool{}
+	var out []candidateValue
+	for _, v := range list {
+		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.absent, v.text, v.structuredValue, v.token); !seen[v.dedupeKey] {
+			seen[v.dedupeKey] = true
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// setDimension sets dimension d of q to v. It copies the maps and slices that
+// it changes, so that queries never share mutable state.
+func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue) {
+	switch d.Kind {
+	case dnf.Source:
+		q.ClientIdentity = v.text
+	case dnf.Method:
+		q.Method = v.text
+	case dnf.Host:
+		q.Host = v.text
+	case dnf.Path:
+		q.Path = v.text
+	case dnf.ServerName:
+		q.ServerName = v.text
+	case dnf.Port:
+		var n int
+		_, _ = fmt.Sscan(v.text, &n)
+		q.Port = uint16(n) // port candidates fit in 16 bits
+	case dnf.SourceIP:
+		q.SourceIP, _ = netip.ParseAddr(v.text)
+	case dnf.RemoteIP:
+		q.RemoteIP, _ = netip.ParseAddr(v.text)
+	case dnf.DestinationIP:
+		q.DestinationIP, _ = netip.ParseAddr(v.text)
+	case dnf.Header:
+		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool {
+			return strings.EqualFold(h.Name, d.Name)
+		})
+		if !v.absent {
+			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.text})
+		}
+	case dnf.Token:
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, v.token.issuer, v.absent)
+		q.Claims = withNestedValue(q.Claims, []string{"sub"}, v.token.subject, v.absent)
+	case dnf.Claim:
+		q.Claims = withNestedValue(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.absent)
+	case dnf.Metadata:
+		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
+		m := map[string]map[string]any{}
+		for k, values := range q.Metadata {
+			m[k] = values
+		}
+		if m[filter] = withNestedValue(m[filter], []string{key}, v.claimOrMetadataValue(), v.absent); m[filter] == nil {
+			delete(m, filter)
+		}
+		if q.Metadata = m; len(m) == 0 {
+			q.Metadata = nil
+		}
+	}
+}
+
+func (v candidateValue) claimOrMetadataValue() any {
+	if v.structuredValue != nil {
+		return v.structuredValue
+	}
+	return v.text
+}
+
+// withNestedValue returns a copy of the nested maps m in which the key path is
+// set to v, or is removed if absent is true. It returns nil if the result is
+// empty.
+func withNestedValue(m map[string]any, path []string, v any, absent bool) map[string]any {
+	out := map[string]any{}
+	for k, old := range m {
+		out[k] = old
+	}
+	switch {
+	case len(path) > 1:
+		inner, _ := m[path[0]].(map[string]any)
+		if inner = withNestedValue(inner, path[1:], v, absent); inner != nil {
+			out[path[0]] = inner
+		} else {
+			delete(out, path[0])
+		}
+	case absent:
+		delete(out, path[0])
+	default:
+		out[path[0]] = v
+	}
+	if len(out) == 0 {
+		return nil
+	}
+	return out
+}

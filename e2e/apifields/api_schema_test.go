@@ -1,0 +1,111 @@
+package apifields
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	mesh "istio.io/api/mesh/v1alpha1"
+	networking "istio.io/api/networking/v1alpha3"
+	security "istio.io/api/security/v1beta1"
+	telemetry "istio.io/api/telemetry/v1alpha1"
+	gateway "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// An apiSchema maps the name of each message to its fields, and each field to
+// the name of its message, or to "" if it is a scalar. The fields have their
+// YAML names.
+type apiSchema map[string]map[string]string
+
+// specMessages maps each kind of resource to the message of its spec.
+type specMessageByKind map[string]string
+
+// loadAPI reads the API definitions.
+func loadAPI() (apiSchema, specMessageByKind) {
+	a, r := apiSchema{}, specMessageByKind{}
+	for _, m := range []proto.Message{
+		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{},
+		&networking.WorkloadEntry{},
+		&telemetry.Telemetry{}, &security.RequestAuthentication{}, &security.AuthorizationPolicy{}, &mesh.MeshConfig{},
+	} {
+		d := m.ProtoReflect().Descriptor()
+		r[string(d.Name())] = a.addMessage(d)
+	}
+	for kind, spec := range map[string]any{
+		"HTTPRoute": gateway.HTTPRouteSpec{}, "GRPCRoute": gateway.GRPCRouteSpec{},
+		"TCPRoute": gateway.TCPRouteSpec{}, "TLSRoute": gateway.TLSRouteSpec{},
+	} {
+		r[kind] = a.addGatewayAPIType(reflect.TypeOf(spec))
+	}
+	return a, r
+}
+
+// addMessage adds an Istio message, such as networking.HTTPRetry, and returns
+// its name. Well-known types count as scalars.
+func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
+	if d == nil || !strings.HasPrefix(string(d.FullName()), "istio.") {
+		return ""
+	}
+	parts := strings.Split(string(d.FullName()), ".")
+	name := strings.Join(slices.Delete(parts, 2, 3)[1:], ".") // drop "istio" and the version
+	if a[name] == nil {
+		a[name] = map[string]string{}
+		for i := range d.Fields().Len() {
+			f := d.Fields().Get(i)
+			value := f
+			if f.IsMap() {
+				value = f.MapValue()
+			}
+			if a[name][f.JSONName()] = a.addMessage(value.Message()); f.IsMap() && a[name][f.JSONName()] != "" {
+				a[name][f.JSONName()] = mapFieldTypePrefix + a[name][f.JSONName()]
+			}
+		}
+	}
+	return name
+}
+
+// mapPrefix precedes the message name of a field that is a map.
+const mapFieldTypePrefix = "map of "
+
+// addStruct is like addMessage for a Gateway API type.
+func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return ""
+	}
+	name := "gateway." + t.Name()
+	if a[name] == nil {
+		a[name] = map[string]string{}
+		for _, f := range reflect.VisibleFields(t) {
+			if key, _, _ := strings.Cut(f.Tag.Get("json"), ","); key != "" {
+				a[name][key] = a.addGatewayAPIType(f.Type)
+			}
+		}
+	}
+	return name
+}
+
+// collectSetFields adds the fields that are set in value, a YAML value of the
+// given message, to found.
+func (a apiSchema) collectSetFields(message string, value any, found map[string]bool) {
+	switch v := value.(type) {
+	case []any:
+		for _, item := range v {
+			a.collectSetFields(message, item, found)
+		}
+	case map[string]any:
+		element, isMap := strings.CutPrefix(message, mapFieldTypePrefix)
+		for key, item := range v {
+			if isMap {
+				a.collectSetFields(element, item, found)
+			} else if child, ok := a[message][key]; ok {
+				found[message+"."+key] = true
+				a.collectSetFields(child, item, found)
+			}
+		}
+	}
+}

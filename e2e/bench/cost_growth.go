@@ -1,0 +1,205 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Growth records the cost of an operation at 1%, 10% and 100% of a size that is
+// ten times that of a typical cluster. The costs are measured by Go benchmarks
+// in the affected packages, as CPU time if the benchmark reports it and as
+// wall-clock time otherwise. The lowest result of several runs is used.
+type CostGrowth struct {
+	Description string     `json:"what"`
+	Unit        string     `json:"unit"` // unit of Cost, as in Go benchmarks
+	InputSizes  [3]int     `json:"sizes"`
+	CostBySize  [3]float64 `json:"cost"`
+}
+
+// A growthBenchmark describes one line of the growth table. It names a Go
+// benchmark whose sub-benchmark names end in the input size.
+type costGrowthBenchmark struct {
+	description, pkg, benchmark, unit string
+}
+
+func costGrowthBenchmarks() []costGrowthBenchmark {
+	const config, cluster, route = "./waypoint/config", "./waypoint/cluster", "./waypoint/route"
+	return []costGrowthBenchmark{
+		{"services, resent in every update: off-heap memory", "./xdsclient", "BenchmarkFramePoolPushes", "MB-outside"},
+		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkDumpLargeListener", "B/op"},
+		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByRegex", "ns/op"},
+		{"routes with an exact header match: time per request", route, "BenchmarkRoutesByHeader", "ns/op"},
+		{
+			"endpoints failing one by one, with a request after each: total time", cluster,
+			"BenchmarkSequentialEjections", "ns/op",
+		},
+		{"endpoints with unequal weights: time to pick one", cluster, "BenchmarkPickByWeight/random", "ns/op"},
+		{
+			"endpoints: time to validate and compile a change to one", config,
+			"BenchmarkLargeAssignmentUpdate", "cpu-ms/op",
+		},
+		{"endpoints: time to activate a change to one", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
+		{
+			"client-service pairs: time to record a request's metrics", "./telemetry/metrics",
+			"BenchmarkObserveManyPeerPairs", "ns/op",
+		},
+		{
+			"per-connection rate limits, of which one applies: memory for a connection's first request",
+			"./waypoint/filters/localratelimit", "BenchmarkNewConnection", "B/op",
+		},
+	}
+}
+
+// maxGrowthFactor is the highest acceptable value of [Growth.Factor]. Data that
+// no longer fits in the CPU caches costs two to three times as much for that
+// reason alone, whereas quadratic growth has a factor of 10.
+const maxGrowthFactor = 3
+
+// Factor returns the increase in cost between the two largest sizes, divided by
+// the increase in size. A factor of 1 is linear growth, and 0.1 is constant
+// cost.
+func (g *CostGrowth) GrowthFactor() float64 {
+	return ratio(g.CostBySize[2], g.CostBySize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
+}
+
+// MeasureGrowth runs the growth benchmarks of the module in the directory root
+// and returns their results.
+func MeasureCostGrowth(ctx context.Context, root string) ([]CostGrowth, error) {
+	var out []CostGrowth
+	var packages, names []string
+	for _, l := range costGrowthBenchmarks() {
+		packages = append(packages, l.pkg)
+		name, _, _ := strings.Cut(l.benchmark, "/")
+		names = append(names, name)
+	}
+	slices.Sort(packages)
+	args := append([]string{
+		"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$",
+	}, slices.Compact(packages)...)
+	cmd := exec.CommandContext(ctx, "go", args...) // fixed package list
+	cmd.Dir = root
+	text, err := cmd.CombinedOutput()
+	if err != nil {
+		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, text)
+	}
+	for _, l := range costGrowthBenchmarks() {
+		g, err := l.parseOutput(text)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, g)
+	}
+	return out, nil
+}
+
+var benchmarkLineRegexp = regexp.MustCompile(
+	`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
+
+// parseOutput extracts the results of l from the output of go test -bench. It
+// uses the lowest cost reported for each size.
+func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
+	g := CostGrowth{Description: l.description, Unit: l.unit}
+	cost := map[int]float64{}
+	for _, m := range benchmarkLineRegexp.FindAllSubmatch(text, -1) {
+		if string(m[1]) != l.benchmark {
+			continue
+		}
+		size, err := strconv.Atoi(string(m[2]))
+		if err != nil {
+			return g, err
+		}
+		columns := bytes.Fields(m[3])
+		for i := 1; i < len(columns); i += 2 {
+			v, err := strconv.ParseFloat(string(columns[i-1]), 64)
+			if err == nil && string(columns[i]) == l.unit && (cost[size] == 0 || v < cost[size]) {
+				cost[size] = v
+			}
+		}
+	}
+	if len(cost) != len(g.InputSizes) {
+		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmark, l.unit, len(cost),
+			len(g.InputSizes), text)
+	}
+	i := 0
+	for size := range cost {
+		g.InputSizes[i] = size
+		i++
+	}
+	slices.Sort(g.InputSizes[:])
+	for i, size := range g.InputSizes {
+		g.CostBySize[i] = cost[size]
+	}
+	return g, nil
+}
+
+// checkGrowth returns a message for each cost whose growth factor exceeds
+// maxGrowthFactor.
+func (r *Report) checkCostGrowth() []string {
+	var bad []string
+	for _, g := range r.CostGrowth {
+		if f := g.GrowthFactor(); f > maxGrowthFactor {
+			bad = append(bad,
+				fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion",
+					g.InputSizes[2], g.Description, g.formatCost(2), g.formatCost(1), f))
+		}
+	}
+	return bad
+}
+
+// formatCost formats g.Cost[i] in a suitable unit.
+func (g *CostGrowth) formatCost(i int) string {
+	v := g.CostBySize[i]
+	switch g.Unit {
+	case "B/op":
+		v /= 1e6
+		if v < 0.1 {
+			return fmt.Sprintf("%.1f KB", v*1e3)
+		}
+		return fmt.Sprintf("%.3g MB", v)
+	case "MB-outside", "MB":
+		return fmt.Sprintf("%.3g MB", v)
+	case "cpu-ms/op":
+		v *= 1e6
+	}
+	switch {
+	case v < 1e3:
+		return fmt.Sprintf("%.0f ns", v)
+	case v < 1e6:
+		return fmt.Sprintf("%.3g µs", v/1e3)
+	}
+	return fmt.Sprintf("%.3g ms", v/1e6)
+}
+
+// writeGrowth prints the growth table as Markdown using p.
+func (r *Report) writeCostGrowthTable(p func(string, ...any)) {
+	if len(r.CostGrowth) == 0 {
+		return
+	}
+	p(`
+## Growth
+
+These microbenchmarks show how cost scales with the size of a mesh. The full size is ten times a typical one.
+Growth is the increase in cost over the last step, divided by the increase in size: 0.1 is constant, 1 is linear and
+10 is quadratic. A value above %d fails the check; CPU cache misses can cause values up to that.
+
+| Input and measurement | 1% of the size | 10% of the size | Full size | Growth |
+|---|---|---|---|---|
+`, maxGrowthFactor)
+	for _, g := range r.CostGrowth {
+		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.InputSizes[2]), g.Description, g.formatCost(0),
+			g.formatCost(1), g.formatCost(2), g.GrowthFactor())
+	}
+}
+
+func formatThousands(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", formatThousands(n/1000), n%1000)
+}

@@ -1,0 +1,344 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+)
+
+// A Target is a performance requirement that the waypoint must meet.
+type PerformanceTarget struct {
+	Description   string // shown in the report
+	ScenarioNames []string
+	// Unit determines how values are formatted; see [Target.FormatValue].
+	Unit string
+	// Limit is the required value. It is a minimum if HigherIsBetter is true,
+	// and a maximum otherwise.
+	Limit          float64
+	HigherIsBetter bool
+	// IsRatio reports whether the value is a ratio of two measurements from the
+	// same run, usually gowaypoint's and Envoy's. Ratios are used for results
+	// that depend on the machine. Absolute targets, in megabytes or
+	// microseconds, are valid on any machine that is not overloaded.
+	IsRatio bool
+	// Noisy targets are not enforced in a run with slack. For example, Envoy is
+	// close to saturation at 5,000 requests per second, and its P99 latency
+	// varies between 1 ms and 160 ms from round to round.
+	Noisy bool
+
+	measuredValue func(f summaryLookup) (float64, bool)
+	// referenceValue returns Envoy's value, for comparison. It is nil if the
+	// target is already a ratio to Envoy or if there is no such value.
+	referenceValue func(f summaryLookup) (float64, bool)
+}
+
+// Values of [Target.Unit].
+const (
+	UnitRatio     = "×"
+	UnitMicros    = "µs"
+	UnitMillis    = "ms"
+	UnitMegabytes = "MB"
+	UnitMebibytes = "MiB"
+	UnitPerReq    = "per request"
+)
+
+// SlackFraction is the fraction by which a result may miss its target in a
+// short run, which may take place on any machine.
+const TargetSlackFraction = 1.0 / 3
+
+// Targets returns all targets in the order in which the report lists them.
+func PerformanceTargets() []PerformanceTarget {
+	return []PerformanceTarget{
+		cpuRatioTarget("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
+		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/8),
+		{
+			Description:   "Extra CPU per request with 10,000 policies instead of 1",
+			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
+			measuredValue:  extraCPUPerRequest("policies-10000", "policies-1", ProxyWaypoint),
+			referenceValue: extraCPUPerRequest("policies-10000", "policies-1", ProxyEnvoy),
+		},
+		cpuRatioTarget("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
+		{
+			Description: "P99 latency at 5,000 requests/s on one core", ScenarioNames: []string{"open-5000"}, Unit: UnitRatio,
+			Limit: 1.0 / 5, IsRatio: true, Noisy: true,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				s := f("open-5000", ProxyWaypoint)
+				return s.P99LatencyRatio, s.P99LatencyRatio > 0
+			},
+		},
+		{
+			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
+			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio,
+			Limit: 1.25, IsRatio: true, measuredValue: telemetryOverhead(ProxyWaypoint),
+			referenceValue: telemetryOverhead(ProxyEnvoy),
+		},
+		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/6),
+		cpuRatioTarget("CPU per request, each with a new tunnel", "churn", 1.0/6),
+		cpuRatioTarget("CPU per request with a repeated RS256 token", ScenarioJWT, 1.0/5),
+		{
+			Description: "Throughput per core with 1 MiB bodies", ScenarioNames: []string{"bodies-1MiB"}, Unit: UnitRatio,
+			Limit: 1.3, HigherIsBetter: true, IsRatio: true,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				s := f("bodies-1MiB", ProxyWaypoint)
+				return ratio(1, s.CPURatio), s.CPURatio > 0
+			},
+		},
+		{
+			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
+			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio,
+			Limit: 1.7, HigherIsBetter: true, IsRatio: true, measuredValue: twoCoreSpeedup(ProxyWaypoint),
+			referenceValue: twoCoreSpeedup(ProxyEnvoy),
+		},
+		{
+			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
+			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
+			Unit:          UnitRatio, Limit: 2, IsRatio: true, measuredValue: stalledLatencyRatio(ProxyWaypoint),
+			referenceValue: stalledLatencyRatio(ProxyEnvoy),
+		},
+		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint", ScenarioHighLatencyUpload),
+		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyDownload),
+		memoryTarget("Resident memory when idle", ScenarioNoTraffic, 30e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Resident }),
+		memoryTarget("Anonymous memory when idle", ScenarioNoTraffic, 15<<20, UnitMebibytes,
+			func(s *Sample) int64 { return s.Memory.Anonymous }),
+		memoryTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Resident }),
+		memoryTarget("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Peak }),
+		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Peak }),
+		{
+			Description: "Startup time with 10,000 services", ScenarioNames: []string{ScenarioManyServices}, Unit: UnitRatio,
+			Limit: 1.0 / 5, IsRatio: true,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				a, b := f(ScenarioManyServices, ProxyWaypoint), f(ScenarioManyServices, ProxyEnvoy)
+				v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
+					return ratio(a.ReadySeconds, b.ReadySeconds)
+				})
+				return v, v > 0
+			},
+		},
+		{
+			Description: "Resident memory with 10,000 services", ScenarioNames: []string{ScenarioManyServices}, Unit: UnitRatio,
+			Limit: 1.0 / 4, IsRatio: true,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				s := f(ScenarioManyServices, ProxyWaypoint)
+				return s.MemoryRatio, s.MemoryRatio > 0
+			},
+		},
+		{
+			Description: "Time to apply an endpoint change with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
+			Unit: UnitMillis, Limit: 5,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				m := f(ScenarioManyServices, ProxyWaypoint).Median.EndpointChangeMillis
+				return m, m > 0
+			},
+		},
+		{
+			Description: "Time to add a service to 10,000 services", ScenarioNames: []string{ScenarioManyServices},
+			Unit: UnitMillis, Limit: 100,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				m := f(ScenarioManyServices, ProxyWaypoint).Median.ServiceAddMillis
+				return m, m > 0
+			},
+		},
+		{
+			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{ScenarioBusy}, Unit: UnitPerReq, Limit: 2,
+			measuredValue: func(f summaryLookup) (float64, bool) {
+				s := f(ScenarioBusy, ProxyWaypoint)
+				return s.Median.AllocsPerReq, s.Median.CPUMicrosPerReq > 0 && s.Median.AllocsPerReq > 0
+			},
+		},
+	}
+}
+
+// Names of the subjects that targets compare.
+const (
+	ProxyWaypoint = "waypoint"
+	ProxyEnvoy    = "envoy"
+)
+
+// A summaryLookup returns the summary for a row and a subject, or the zero
+// Summary if that combination was not measured.
+type summaryLookup func(row, subject string) Summary
+
+func cpuRatioTarget(description, row string, limit float64) PerformanceTarget {
+	return PerformanceTarget{Description: description, ScenarioNames: []string{row}, Unit: UnitRatio, Limit: limit, IsRatio: true,
+		measuredValue: func(f summaryLookup) (float64, bool) {
+			s := f(row, ProxyWaypoint)
+			return s.CPURatio, s.CPURatio > 0
+		}}
+}
+
+func memoryTarget(description, row string, limit float64, unit string, of func(*Sample) int64) PerformanceTarget {
+	get := func(subject string) func(summaryLookup) (float64, bool) {
+		return func(f summaryLookup) (float64, bool) {
+			s := f(row, subject)
+			n := of(&s.Median)
+			return float64(n), n > 0
+		}
+	}
+	return PerformanceTarget{
+		Description: description, ScenarioNames: []string{row}, Unit: unit, Limit: limit, measuredValue: get(ProxyWaypoint),
+		referenceValue: get(ProxyEnvoy),
+	}
+}
+
+func extraCPUPerRequest(row, than, subject string) func(summaryLookup) (float64, bool) {
+	return func(f summaryLookup) (float64, bool) {
+		a, b := f(row, subject), f(than, subject)
+		return medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
+			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
+		}), a.Rounds > 0 && b.Rounds > 0
+	}
+}
+
+// telemetryOverhead returns a function that computes the subject's CPU time per
+// request with telemetry on, relative to telemetry off. A stock Envoy has no
+// Istio metrics, so its value covers only access logs and tracing.
+func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
+	return func(f summaryLookup) (float64, bool) {
+		a, b := f(ScenarioTelemetryOn, subject), f(ScenarioTelemetryOff, subject)
+		v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
+			return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
+		})
+		return v, v > 0
+	}
+}
+
+func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
+	return func(f summaryLookup) (float64, bool) {
+		v := medianOfPairedRounds(f(ScenarioStalledDownloads, subject).samples, f(ScenarioSmallRequests, subject).samples,
+			func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
+		return v, v > 0
+	}
+}
+
+// highLatencyTarget returns a target for the transfer time in row, relative to
+// the same transfer without a proxy. The limit allows for flow-control windows
+// that must grow twice, once on each side of the proxy.
+func highLatencyTarget(description, row string) PerformanceTarget {
+	get := func(subject string) func(summaryLookup) (float64, bool) {
+		return func(f summaryLookup) (float64, bool) {
+			own := f(row, subject).samples
+			v := medianOfPairedRounds(own, own, func(a, _ *Sample) float64 {
+				return ratio(a.TransferSeconds, a.DirectTransferSeconds)
+			})
+			return v, v > 0
+		}
+	}
+	return PerformanceTarget{
+		Description: description, ScenarioNames: []string{row}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
+		measuredValue: get(ProxyWaypoint), referenceValue: get(ProxyEnvoy),
+	}
+}
+
+func twoCoreSpeedup(subject string) func(summaryLookup) (float64, bool) {
+	return func(f summaryLookup) (float64, bool) {
+		v := f(ScenarioTwoCoreScaling, subject).Median.TwoCoreSpeedup
+		return v, v > 0
+	}
+}
+
+// An Outcome is a [Target] together with its measured value.
+type TargetOutcome struct {
+	PerformanceTarget
+	Measured   bool
+	Value      float64
+	EnvoyValue float64 // Envoy's value, or 0 if there is none
+	// Met reports whether the target was reached. WithinSlack reports whether
+	// it was reached or missed by at most SlackFraction.
+	Met, WithinSlack bool
+}
+
+// Outcomes evaluates targets against the report. If the rows of a target were
+// not measured, both Measured and Met are false in its outcome.
+func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
+	find := func(row, subject string) Summary {
+		i := slices.IndexFunc(r.Summary, func(s Summary) bool { return s.Scenario == row && s.ProxyName == subject })
+		if i < 0 {
+			return Summary{}
+		}
+		return r.Summary[i]
+	}
+	var out []TargetOutcome
+	for _, t := range targets {
+		o := TargetOutcome{PerformanceTarget: t}
+		o.Value, o.Measured = t.measuredValue(find)
+		if t.referenceValue != nil {
+			o.EnvoyValue, _ = t.referenceValue(find) // 0 if not measured
+		}
+		if o.Measured {
+			bound := t.Limit * (1 + TargetSlackFraction)
+			o.Met, o.WithinSlack = o.Value <= t.Limit, o.Value <= bound
+			if t.HigherIsBetter {
+				bound = t.Limit / (1 + TargetSlackFraction)
+				o.Met, o.WithinSlack = o.Value >= t.Limit, o.Value >= bound
+			}
+		}
+		out = append(out, o)
+	}
+	return out
+}
+
+// Check returns a message for each target that is missed or has no measurement,
+// and for each cost that grows too fast. It considers only targets whose rows
+// are all in rows. If slack is true, values may miss their target by a third,
+// and noisy targets are ignored.
+func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
+	bad := r.checkCostGrowth()
+	for _, o := range r.missedTargets(rows, slack) {
+		if o.Measured {
+			bad = append(bad,
+				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.Value), o.FormatLimit()))
+		} else {
+			bad = append(bad, fmt.Sprintf("%s: not measured (rows %v)", o.Description, o.ScenarioNames))
+		}
+	}
+	return bad
+}
+
+// MissedRows returns the elements of rows that belong to a missed target.
+func (r *Report) ScenariosMissingTargets(rows []Scenario, slack bool) []Scenario {
+	missed := r.missedTargets(rows, slack)
+	return slices.DeleteFunc(slices.Clone(rows), func(row Scenario) bool {
+		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool { return slices.Contains(o.ScenarioNames, row.Name) })
+	})
+}
+
+func (r *Report) missedTargets(rows []Scenario, slack bool) []TargetOutcome {
+	var out []TargetOutcome
+	for _, o := range r.EvaluateTargets(PerformanceTargets()) {
+		selected := !slices.ContainsFunc(o.ScenarioNames, func(name string) bool {
+			return !slices.ContainsFunc(rows, func(r Scenario) bool { return r.Name == name })
+		})
+		if selected && !o.Met && (!slack || !o.WithinSlack && !o.Noisy) {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// FormatLimit returns the limit with its comparison operator, such as "≤ 30.0
+// MB".
+func (t PerformanceTarget) FormatLimit() string {
+	if t.HigherIsBetter {
+		return "≥ " + t.FormatValue(t.Limit)
+	}
+	return "≤ " + t.FormatValue(t.Limit)
+}
+
+// FormatValue formats v in the target's unit.
+func (t PerformanceTarget) FormatValue(v float64) string {
+	switch t.Unit {
+	case UnitRatio:
+		return fmt.Sprintf("%.3f", v)
+	case UnitMegabytes:
+		return fmt.Sprintf("%.1f MB", v/1e6)
+	case UnitMebibytes:
+		return fmt.Sprintf("%.1f MiB", v/(1<<20))
+	case UnitMicros, UnitMillis:
+		return fmt.Sprintf("%.2f %s", v, t.Unit)
+	}
+	return fmt.Sprintf("%.2f", v)
+}

@@ -1,0 +1,198 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// A Row is a benchmark scenario: a proxy configuration and the load to run
+// against it.
+type Scenario struct {
+	Name         string
+	Description  string // shown in the report
+	Policy       testmesh.Policy
+	PortProtocol testmesh.PortProtocol
+	// AccessLog makes the proxy log each request to its standard output.
+	// Tracing makes it send spans to a Zipkin collector.
+	AccessLog, Tracing bool
+	// SamplePercent is the percentage of requests that are traced; zero means
+	// all. DisableMetrics turns off the metrics, which are enabled by default.
+	TraceSamplePercent float64
+	DisableMetrics     bool
+	// UseJWT gives the service a RequestAuthentication and adds a token to each
+	// request.
+	UseJWT bool
+	// addFilter, if non-nil, adds an HTTP filter before the router.
+	addFilter func(context.Context, *filterSetup) error
+	// FullSetOnly marks a row that no target depends on. Such a row runs only
+	// in the full set or when it is selected by name.
+	FullSetOnly bool
+	// InShortSet marks a row that also runs in CI, because its results are
+	// ratios that remain valid on a noisy machine.
+	InShortSet bool
+
+	// warmUp sends sequential requests in a tunnel, plus a request that the
+	// policy must deny. If it is nil, warmHTTP1 is used.
+	warmUp  func(*measurement, *load.Tunnel) error
+	runLoad func(context.Context, *measurement) error
+	// measure, if non-nil, takes over the whole measurement. It is for rows
+	// that need a different mesh or more than one proxy process.
+	customMeasure func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
+}
+
+// Names of rows that targets refer to.
+const (
+	ScenarioBusy           = "4x99"
+	ScenarioIdleTunnels    = "idle-9900"
+	ScenarioNoTraffic      = "idle"
+	ScenarioTwoCoreScaling = "one-connection-2cores"
+	ScenarioManyServices   = "services-10000"
+	ScenarioTelemetryOff   = "telemetry-off-2x50"
+	ScenarioTelemetryOn    = "telemetry-on-2x50"
+)
+
+// Rows returns all benchmark scenarios.
+func Scenarios() []Scenario {
+	rows := []Scenario{
+		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", runLoad: closedLoopLoad(1, 1)},
+		{
+			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSet: true,
+			runLoad: closedLoopLoad(2, 50),
+		},
+		{
+			Name: ScenarioBusy, Description: "closed loop, 4 connections × 99 tunnels", InShortSet: true,
+			runLoad: closedLoopLoad(4, 99),
+		},
+		{
+			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", FullSetOnly: true,
+			runLoad: closedLoopLoad(50, 8),
+		},
+		{
+			Name: "open-5000", Description: "open loop, 5,000 requests/s over 8 connections × 50 tunnels",
+			InShortSet: true, runLoad: openLoopLoad(8, 50, 5000),
+		},
+		{
+			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
+			InShortSet: true, runLoad: tunnelChurn(2, 25),
+		},
+		{
+			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", FullSetOnly: true,
+			runLoad: connectionChurn(8),
+		},
+		{Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSet: true, runLoad: idleTunnels(0, 0)},
+		{
+			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
+			InShortSet: true, runLoad: idleTunnels(100, 99),
+		},
+		{
+			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
+			InShortSet: true, runLoad: downloadLoop(2, 8, 1<<20),
+		},
+		{
+			Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels",
+			FullSetOnly: true, runLoad: downloadLoop(2, 50, 0),
+		},
+		{
+			Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
+			FullSetOnly: true, runLoad: downloadLoop(2, 50, 16<<10),
+		},
+		{
+			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
+			FullSetOnly: true,
+			Policy:      testmesh.Policy{Method: "POST"}, warmUp: warmUpload, runLoad: uploadLoop(2, 8, 1<<20),
+		},
+		{
+			Name: "downloads", Description: "eight concurrent 150 MB downloads",
+			runLoad: concurrentDownloads(8, 150_000_000, 0),
+		},
+		{
+			Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s",
+			runLoad: concurrentDownloads(8, 150_000_000, 25_000_000),
+		},
+	}
+	// The policy rows use the concurrency of row 2x50. With fewer concurrent
+	// requests, more of the CPU time goes to wake-ups, whose number is random,
+	// and these rows must resolve a difference of one microsecond. With 10,000
+	// policies, Envoy takes milliseconds per request, so its request count for
+	// a window varies by about a hundred. That limits the precision of Envoy's
+	// result.
+	for _, n := range []int{1, 100, 1000, 10_000} {
+		rows = append(rows, Scenario{
+			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
+				"closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
+			Policy: testmesh.Policy{Count: n, MatchPrincipal: true}, FullSetOnly: n != 1 && n != 10_000,
+			runLoad: closedLoopLoad(2, 50),
+		})
+	}
+	return slices.Concat(rows, http2Scenarios(), fairnessScenarios(), tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
+		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
+}
+
+// Names of the sets of rows that [SelectRows] accepts.
+const (
+	ScenarioSetShort   = "short" // run in CI; takes a few minutes
+	ScenarioSetDefault = "usual" // the rows that targets depend on
+	ScenarioSetFull    = "full"  // all rows
+)
+
+// SelectRows returns the rows in the comma-separated list names. If names is
+// empty, it returns the rows of the named set.
+func SelectScenarios(names, set string) ([]Scenario, error) {
+	var out []Scenario
+	if names == "" {
+		if set != ScenarioSetShort && set != ScenarioSetDefault && set != ScenarioSetFull {
+			return nil, fmt.Errorf("no set %q of rows; there are %s, %s and %s", set, ScenarioSetShort, ScenarioSetDefault, ScenarioSetFull)
+		}
+		for _, r := range Scenarios() {
+			if set == ScenarioSetFull || !r.FullSetOnly && set == ScenarioSetDefault || r.InShortSet && set == ScenarioSetShort {
+				out = append(out, r)
+			}
+		}
+		return out, nil
+	}
+	known := map[string]Scenario{}
+	var all []string
+	for _, r := range Scenarios() {
+		known[r.Name] = r
+		all = append(all, r.Name)
+	}
+	for name := range strings.SplitSeq(names, ",") {
+		r, ok := known[name]
+		if !ok {
+			return nil, fmt.Errorf("no row %q; there are %s", name, strings.Join(all, ", "))
+		}
+		out = append(out, r)
+	}
+	return out, nil
+}
+
+// GroupComparedRows groups the rows that a target or goal compares with each
+// other. Each group takes the position of its first row. The caller should
+// measure a whole group with one proxy before it switches to the next proxy,
+// because the speed of a shared machine can change within half a minute.
+func GroupComparedScenarios(rows []Scenario) [][]Scenario {
+	var out [][]Scenario
+	groupIndex := map[string]int{} // row name to index in out
+	for _, row := range rows {
+		i, ok := groupIndex[row.Name]
+		if !ok {
+			i, out = len(out), append(out, nil)
+			for _, t := range slices.Concat(PerformanceTargets(), PerformanceGoals()) {
+				if slices.Contains(t.ScenarioNames, row.Name) {
+					for _, name := range t.ScenarioNames {
+						groupIndex[name] = i
+					}
+				}
+			}
+		}
+		out[i] = append(out[i], row)
+	}
+	return out
+}

@@ -1,0 +1,82 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// costlyPolicyCount is the number of path template policies for which
+// gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
+// usage, even if it shares a CPU with the load generator and the backend.
+const costlyPolicyCount = 1500
+
+// scalingRows returns the row that loads a single HBONE connection, first with
+// the proxy on one CPU and then on two.
+func cpuScalingScenarios() []Scenario {
+	return []Scenario{{
+		Name: ScenarioTwoCoreScaling,
+		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that "+
+			"cannot be indexed", costlyPolicyCount),
+		InShortSet: true, customMeasure: measureTwoCoreSpeedup,
+		Policy: testmesh.Policy{Count: costlyPolicyCount, UsePathTemplates: true},
+		runLoad: func(ctx context.Context, s *measurement) error {
+			cs, err := s.dial(ctx, 1)
+			if err != nil {
+				return err
+			}
+			r := s.target.NewGetRequest(testmesh.NearTemplatePath, backend.DefaultBodyLength)
+			ts, err := load.OpenTunnels(ctx, cs, 99, r)
+			if err != nil {
+				return err
+			}
+			return s.recordResult(load.RunClosedLoop(ctx, ts, r, s.loadWindow()))
+		},
+	}}
+}
+
+// measureTwoCoreSpeedup runs row with the proxy on one CPU and then on two, one
+// of which may be shared with the load generator. It returns the two-CPU
+// sample, with TwoCoreSpeedup set.
+func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
+	one, two, ok := l.chooseScalingCPUs()
+	if !ok {
+		return nil, &SkipError{Scenario: row.Name, ProxyName: s.Name, Reason: "there is one processor only"}
+	}
+	alone, err := l.measureOnCPUs(ctx, s, row, one, false)
+	if err != nil {
+		return nil, err
+	}
+	both, err := l.measureOnCPUs(ctx, s, row, two, len(l.ProxyCPUs) < 2)
+	if err != nil {
+		return nil, err
+	}
+	both.TwoCoreSpeedup = both.RequestsPerSec / alone.RequestsPerSec
+	return both, nil
+}
+
+// chooseScalingCPUs returns the CPU sets for the one-core and the two-core run.
+// The first CPU is one of the proxy's. The second is another of the proxy's or,
+// if it has no other, the machine's highest-numbered remaining CPU. ok is false
+// if there is no second CPU.
+func (l *Lab) chooseScalingCPUs() (one, two []int, ok bool) {
+	own := l.ProxyCPUs
+	if len(own) == 0 {
+		own = []int{runtime.NumCPU() - 1}
+	}
+	if len(own) > 1 {
+		return own[:1], own[:2], true
+	}
+	for cpu := runtime.NumCPU() - 1; cpu >= 0; cpu-- {
+		if !slices.Contains(own, cpu) {
+			return own, []int{own[0], cpu}, true
+		}
+	}
+	return nil, nil, false
+}

@@ -1,0 +1,39 @@
+package bench
+
+import (
+	"runtime"
+	"slices"
+	"testing"
+)
+
+func TestChooseScalingCPUs(t *testing.T) {
+	last := runtime.NumCPU() - 1
+	if last == 0 {
+		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseScalingCPUs(); ok {
+			t.Error("two processors were found on a machine with one")
+		}
+		return
+	}
+	for _, c := range []struct{ own, one, two []int }{
+		{[]int{last}, []int{last}, []int{last, last - 1}},
+		{[]int{0}, []int{0}, []int{0, last}},
+		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // both are taken from ProxyCPUs
+		{nil, []int{last}, []int{last, last - 1}},
+	} {
+		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseScalingCPUs()
+		if !ok || !slices.Equal(one, c.one) || !slices.Equal(two, c.two) {
+			t.Errorf("%v: %v and %v, want %v and %v", c.own, one, two, c.one, c.two)
+		}
+	}
+}
+
+func TestSkipIsRecordedOnce(t *testing.T) {
+	var r Report
+	for range 3 {
+		r.RecordSkip(&SkipError{Scenario: "a", ProxyName: "envoy", Reason: "x"})
+	}
+	r.RecordSkip(&SkipError{Scenario: "a", ProxyName: "waypoint", Reason: "x"})
+	if len(r.Skipped) != 2 {
+		t.Errorf("%d notes, want 2", len(r.Skipped))
+	}
+}

@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+)
+
+// Names of the fairness rows that a target refers to.
+const (
+	ScenarioSmallRequests    = "small"
+	ScenarioStalledDownloads = "small-stalled"
+)
+
+const (
+	smallRequestTunnels    = 20
+	smallRequestsPerSecond = 2000 // requests per second
+	downloadCount          = 10
+	downloadBytes          = 100_000_000
+	// downloadRate is the rate at which the client reads a large response, in
+	// bytes per second. At this rate, the download outlasts the measurement.
+	downloadBytesPerSecond = 10_000_000
+)
+
+// fairnessRows returns rows that measure small requests with and without
+// concurrent large downloads. All requests share one HBONE connection from the
+// client to the proxy, and one from the proxy to the pod. Like ztunnel, the
+// client grants flow-control credit only for data that it has read.
+func fairnessScenarios() []Scenario {
+	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestsPerSecond,
+		smallRequestTunnels)
+	return []Scenario{
+		{Name: ScenarioSmallRequests, Description: small, runLoad: smallRequestsDuringDownloads(nil)},
+		{
+			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads",
+			runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+		},
+		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each",
+			runLoad: smallRequestsDuringDownloads(
+				func(t *load.Tunnel, r *load.Request) error {
+					r.ReadBytesPerSecond = downloadBytesPerSecond
+					return t.Do(r) // cut short when the connection closes
+				})},
+	}
+}
+
+// smallRequestsDuring returns a run function that measures small requests while
+// large downloads are in flight. The download function starts one download. If
+// it is nil, there are no downloads.
+func smallRequestsDuringDownloads(download func(*load.Tunnel, *load.Request) error) func(context.Context, *measurement) error {
+	return func(ctx context.Context, s *measurement) error {
+		target := s.target
+		target.GrantWindowOnRead = true
+		c, err := load.Dial(ctx, target)
+		if err != nil {
+			return err
+		}
+		s.conns = append(s.conns, c)
+		ts, err := load.OpenTunnels(ctx, []*load.Conn{c}, smallRequestTunnels, s.request)
+		if err != nil {
+			return err
+		}
+		failed := make(chan error, downloadCount)
+		if download != nil {
+			for range downloadCount {
+				t, err := c.OpenTunnel()
+				if err != nil {
+					return err
+				}
+				go func() {
+					if err := download(t,
+						s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", downloadBytes), downloadBytes)); err != nil {
+						// Ignored after the measurement.
+						failed <- fmt.Errorf("a huge answer: %w", err)
+					}
+				}()
+			}
+			if err := s.checkNotStarved(ts[0]); err != nil {
+				return err
+			}
+		}
+		w := s.loadWindow()
+		w.Duration = min(w.Duration, 3*time.Second) // thousands of requests suffice for a P99
+		if err := s.recordResult(load.RunOpenLoop(ctx, ts, s.request, smallRequestsPerSecond, w)); err != nil {
+			return err
+		}
+		select {
+		case err := <-failed:
+			return err
+		default:
+			return nil
+		}
+	}
+}
+
+// checkNotStarved sends small requests on t for one second, while the downloads
+// fill all available buffers and windows. It returns a *SkipError if a request
+// gets no response, because a proxy that lets the downloads use the whole
+// window cannot be measured.
+func (s *measurement) checkNotStarved(t *load.Tunnel) error {
+	const filling, timeout = time.Second, 3 * time.Second
+	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		done := make(chan error, 1)
+		go func() { done <- t.Do(s.request) }() // returns once the connection closes
+		select {
+		case err := <-done:
+			if err != nil {
+				return err
+			}
+		case <-time.After(timeout):
+			return &SkipError{Scenario: s.sample.Scenario, ProxyName: s.sample.ProxyName, Reason: fmt.Sprintf(
+				"the stalled downloads fill the connection's window, and small requests get no response within %v",
+				timeout)}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// Names of the high-latency rows that targets refer to.
+const (
+	ScenarioHighLatencyUpload   = "far-up"
+	ScenarioHighLatencyDownload = "far-down"
+)
+
+const (
+	highLatencyBodyBytes = 50_000_000
+	linkDelay            = 10 * time.Millisecond // one-way delay
+	linkBytesPerSecond   = 125e6                 // bytes per second (1 Gbit/s)
+)
+
+// highLatencyRows returns the rows whose client has a 20 ms round trip to the
+// proxy. For comparison, each transfer is repeated over the same link directly
+// to the pod, without a waypoint. Each body uses a new connection, whose
+// flow-control windows must grow first.
+func highLatencyScenarios() []Scenario {
+	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
+		highLatencyBodyBytes/1_000_000)
+	return []Scenario{
+		{
+			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(what, "from the client"), InShortSet: true,
+			Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
+			runLoad: highLatencyTransfer(func(t load.Target) *load.Request { return t.NewUploadRequest(highLatencyBodyBytes) }),
+		},
+		{
+			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(what, "to the client"), InShortSet: true,
+			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
+				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
+			}),
+		},
+	}
+}
+
+func highLatencyTransfer(request func(load.Target) *load.Request) func(context.Context, *measurement) error {
+	return func(ctx context.Context, s *measurement) (err error) {
+		r := request(s.target)
+		if s.sample.TransferSeconds, err = s.timeHighLatencyRequest(ctx, s.target, r); err != nil {
+			return err
+		}
+		pod, direct := s.lab.loopbackAddr(2), s.target
+		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
+			netip.AddrPortFrom(pod, testmesh.ServicePort).String()
+		// The backend accepts only the waypoint.
+		direct.TLS = s.lab.waypoint.TLSConfig(s.lab.pod.SPIFFE)
+		s.sample.DirectTransferSeconds, err = s.timeHighLatencyRequest(ctx, direct, r)
+		return err
+	}
+}
+
+// timeOverLink sends r to the target over a simulated high-latency link and
+// returns the time the request took, in seconds.
+func (s *measurement) timeHighLatencyRequest(ctx context.Context, to load.Target, r *load.Request) (seconds float64, err error) {
+	link, err := load.NewDelayedLink(netip.AddrPortFrom(s.lab.loopbackAddr(1), 0).String(), to.Addr, linkDelay, linkBytesPerSecond)
+	if err != nil {
+		return 0, err
+	}
+	defer link.Close()
+	to.Addr = link.Addr()
+	c, err := load.Dial(ctx, to)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	t, err := c.OpenTunnel()
+	if err != nil {
+		return 0, err
+	}
+	stop := context.AfterFunc(ctx, t.Reset)
+	defer stop()
+	began := time.Now()
+	err = t.Do(r)
+	return time.Since(began).Seconds(), err
+}

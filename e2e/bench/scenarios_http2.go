@@ -1,0 +1,71 @@
+package bench
+
+import (
+	"context"
+	"errors"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// RowGRPC is the name of the gRPC row, which a target refers to.
+const ScenarioGRPC = "grpc"
+
+// http2Rows returns the rows that use HTTP/2 inside the tunnels.
+func http2Scenarios() []Scenario {
+	return []Scenario{
+		{
+			Name: ScenarioGRPC, InShortSet: true,
+			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
+			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
+			warmUp: warmHTTP2(unaryCall, deniedHTTP2Request("GET")), runLoad: http2StreamLoad(2, 4, 25, unaryCall),
+		},
+		{
+			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams",
+			FullSetOnly:  true,
+			PortProtocol: testmesh.HTTP2, warmUp: warmHTTP2(http2Get, deniedHTTP2Request("POST")),
+			runLoad: http2StreamLoad(2, 4, 25, http2Get),
+		},
+	}
+}
+
+// A messageFunc builds an HTTP/2 request for a load target.
+type http2RequestBuilder func(load.Target) *load.HTTP2Request
+
+func unaryCall(t load.Target) *load.HTTP2Request {
+	return t.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+}
+
+func http2Get(t load.Target) *load.HTTP2Request { return t.HTTP2Get("/", backend.DefaultBodyLength) }
+
+func deniedHTTP2Request(method string) http2RequestBuilder {
+	return func(t load.Target) *load.HTTP2Request { return t.NewDeniedHTTP2Request(method, "/") }
+}
+
+func warmHTTP2(allowed, denied http2RequestBuilder) func(*measurement, *load.Tunnel) error {
+	return func(s *measurement, t *load.Tunnel) error {
+		c, m := t.StartHTTP2(), allowed(s.target)
+		for range warmupRequestCount {
+			if err := c.Do(m); err != nil {
+				return err
+			}
+		}
+		return errors.Join(c.Do(denied(s.target)), c.Close())
+	}
+}
+
+func http2StreamLoad(conns, tunnels, each int, allowed http2RequestBuilder) func(context.Context, *measurement) error {
+	return func(ctx context.Context, s *measurement) error {
+		cs, err := s.dial(ctx, conns)
+		if err != nil {
+			return err
+		}
+		m := allowed(s.target)
+		inners, err := load.OpenHTTP2Conns(ctx, cs, tunnels, m)
+		if err != nil {
+			return err
+		}
+		return s.recordResult(load.RunStreamLoop(ctx, inners, each, m, s.loadWindow()))
+	}
+}

@@ -1,0 +1,123 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/sink"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// telemetryRows returns the rows that measure the cost of access logs, tracing
+// and metrics. By default, access logs are off and tracing samples only one
+// request in a hundred.
+func telemetryScenarios() []Scenario {
+	var rows []Scenario
+	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
+		size := fmt.Sprintf("%dx%d", load.conns, load.each)
+		rows = append(rows, Scenario{
+			Name: "access-log-" + size, Description: "as " + size +
+				", with an access log in Istio's default format on standard output, which is a pipe", FullSetOnly: true,
+			AccessLog: true, runLoad: closedLoopLoad(load.conns, load.each),
+		}, Scenario{
+			Name: "tracing-100-" + size, Description: "as " + size +
+				", with a span of each request in Zipkin's JSON to a collector", FullSetOnly: true,
+			Tracing: true, runLoad: closedLoopLoad(load.conns, load.each),
+		})
+	}
+	return append(rows,
+		Scenario{
+			Name: ScenarioTelemetryOff, Description: "like 2x50, with all telemetry off, including Istio's default metrics",
+			DisableMetrics: true, runLoad: closedLoopLoad(2, 50),
+		}, Scenario{
+			Name: ScenarioTelemetryOn, Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
+			AccessLog: true, Tracing: true, TraceSamplePercent: 1, runLoad: closedLoopLoad(2, 50),
+		})
+}
+
+// telemetrySinks holds the receivers of the proxy's access log and spans. A
+// receiver is nil if the row does not use it.
+type telemetrySinks struct {
+	accessLogLines *sink.LineCounter
+	spans          *sink.SpanCounter
+	samplePercent  float64 // percentage of requests that are traced
+}
+
+// startSinks starts the telemetry receivers that row needs and configures setup
+// to use them.
+func (l *Lab) startTelemetrySinks(row Scenario, setup *proxyproc.ProxySetup) (*telemetrySinks, error) {
+	var t telemetrySinks
+	var err error
+	if row.AccessLog {
+		if t.accessLogLines, err = sink.NewLineCounter(); err != nil {
+			return nil, err
+		}
+		setup.Config.Telemetry.AccessLog, setup.Stdout = true, t.accessLogLines.PipeWriter()
+	}
+	if row.Tracing {
+		collector := l.loopbackAddr(4)
+		if t.spans, err = sink.NewSpanCounter(netip.AddrPortFrom(collector, testmesh.CollectorPort).String()); err != nil {
+			t.close()
+			return nil, err
+		}
+		setup.Config.Telemetry.Collector, setup.Config.Telemetry.SamplePercent = collector, row.TraceSamplePercent
+		t.samplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
+	}
+	setup.Config.Telemetry.DisableMetrics = row.DisableMetrics
+	return &t, nil
+}
+
+func (t *telemetrySinks) close() {
+	if t.accessLogLines != nil {
+		t.accessLogLines.Close()
+	}
+	if t.spans != nil {
+		t.spans.Close()
+	}
+}
+
+// stdoutError returns the beginning of the proxy's standard output as an error,
+// for use in diagnostics. It returns nil if standard output went to the proxy's
+// log.
+func (t *telemetrySinks) stdoutError() error {
+	if t.accessLogLines == nil {
+		return nil
+	}
+	return errors.New(t.accessLogLines.InitialOutput())
+}
+
+// flushTimeout is how long to wait for the last log lines and spans. The
+// proxies flush them after one or five seconds.
+const telemetryFlushTimeout = 10 * time.Second
+
+// waitForDelivery waits until the sinks have received the log lines and spans
+// expected for the given number of requests. It returns an error if more than
+// 1% are missing, because a proxy that drops telemetry would have an unfair
+// advantage.
+func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) error {
+	wait := func(what string, least int64, count func() int64) error {
+		for end := time.Now().Add(telemetryFlushTimeout); count() < least; {
+			if time.Now().After(end) || ctx.Err() != nil {
+				return fmt.Errorf("%d %s came of %d requests", count(), what, requests)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		return nil
+	}
+	var lines, spans error
+	if t.accessLogLines != nil {
+		lines = wait("lines", requests-requests/100, t.accessLogLines.Count)
+	}
+	if t.spans != nil {
+		least := requests - requests/100
+		if t.samplePercent < 100 { // sampling is random; require half
+			least = int64(float64(requests) * t.samplePercent / 200)
+		}
+		spans = wait("spans", least, t.spans.Count)
+	}
+	return errors.Join(lines, spans)
+}

@@ -1,0 +1,23 @@
+package bench
+
+import "slices"
+
+// A SkipError reports that a row cannot be measured, for a reason that is not a
+// failure. The report lists skipped rows.
+type SkipError struct {
+	Scenario  string `json:"row"`
+	ProxyName string `json:"subject"`
+	Reason    string `json:"reason"`
+}
+
+func (e *SkipError) Error() string {
+	return "row " + e.Scenario + " is left out for " + e.ProxyName + ": " + e.Reason
+}
+
+// RecordSkip adds e to the report's skipped rows, unless an earlier round has
+// already added an equal error.
+func (r *Report) RecordSkip(e *SkipError) {
+	if !slices.ContainsFunc(r.Skipped, func(o *SkipError) bool { return *o == *e }) {
+		r.Skipped = append(r.Skipped, e)
+	}
+}

@@ -1,0 +1,231 @@
+package browser
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+)
+
+// waitUntil polls a JavaScript expression until it is true.
+func waitUntil(ctx context.Context, t *testing.T, expression string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t,
+		"Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("still false: %s", expression)
+		}
+	}
+}
+
+// click activates the first element that matches selector.
+func click(ctx context.Context, t *testing.T, selector string) {
+	t.Helper()
+	waitUntil(ctx, t, fmt.Sprintf(`document.querySelector(%q)?.dispatchEvent(new MouseEvent("click"))`, selector))
+}
+
+// hasPath returns an expression that is true if the SVG path at selector is not
+// empty.
+func hasSVGPathExpr(selector string) string {
+	return fmt.Sprintf(`document.querySelector(%q)?.getAttribute("d")`, selector)
+}
+
+// checkLayouts verifies that the page fits wide and narrow windows in both
+// themes, and that the denied column is visible.
+func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
+	t.Helper()
+	for _, width := range []int64{1280, 390} {
+		for _, scheme := range []string{"light", "dark"} {
+			runActions(ctx, t, chromedp.EmulateViewport(width, 1900), emulateColorScheme(scheme))
+			if n := evaluateScript[int](ctx, t,
+				`document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
+				t.Errorf("the page is %d px too wide for %d px", n, width)
+			}
+			if !evaluateScript[bool](ctx, t, `document.querySelector("#services tr").children[4].checkVisibility()`) {
+				t.Errorf("the denied column is hidden at %d px", width)
+			}
+			saveScreenshot(ctx, t, fmt.Sprintf("%s-%d-%s.png", name, width, scheme))
+		}
+	}
+}
+
+// sendRepeatedly sends requests to the given Services until the test ends.
+func sendRepeatedly(t *testing.T, d demoURLs, services ...string) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	t.Cleanup(func() { cancel(); <-done })
+	go func() {
+		defer close(done)
+		for i := 0; ctx.Err() == nil; i++ {
+			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, d.trafficURL+"/items", http.NoBody)
+			r.Header = http.Header{"X-Demo-To": {services[i%len(services)]}, "X-Demo-As": {"web/frontend"}}
+			if response, err := http.DefaultClient.Do(r); err == nil {
+				_ = response.Body.Close()
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	}()
+}
+
+// TestChartsAndMap uses a real waypoint with three Services: one works, one
+// denies every request, and one starts to fail after a push.
+func TestChartsAndMap(t *testing.T) {
+	manifests, err := os.ReadFile("testdata/shop.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "shop.yaml")
+	write := func(text string) {
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(string(manifests))
+	d := startDemo(t, file)
+	sendRepeatedly(t, d, "catalog", "cart", "orders")
+	ctx, scriptErrors := startBrowser(t)
+	const orders = "orders.shop.svc.cluster.local"
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
+	waitUntil(ctx, t,
+		hasSVGPathExpr(".chart svg.rate .line")+" && "+hasSVGPathExpr(".chart svg.p99 .line")+" && "+hasSVGPathExpr(".sparkline.rate .line"))
+	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
+	waitForText(ctx, t, "#services tr.open", "has not changed")
+
+	write(strings.Replace(string(manifests), "replicas: 2", "replicas: 0", 1))
+	waitUntil(ctx, t, hasSVGPathExpr(".chart svg.errors .change"))
+	waitForText(ctx, t, `#services tr[data-key^="orders."]`, "failing")
+	waitUntil(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
+	for _, result := range []string{"allowed", "denied", "failing"} {
+		waitUntil(ctx, t, fmt.Sprintf(`document.querySelectorAll("#map-edges g.%s").length == 1`, result))
+	}
+
+	click(ctx, t, "#map-edges g.denied")
+	waitForText(ctx, t, "#map-details", "Policies of cart.shop: shop/no-frontend")
+	waitForText(ctx, t, "#map-details", "Latest decision by policy shop/no-frontend")
+	waitForText(ctx, t, "#requests", "denied 403")
+	if rows := readText(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
+		t.Errorf("requests of another edge are shown:\n%s", rows)
+	}
+	click(ctx, t, `th[data-column="denied"] button`)
+	checkPageLayouts(ctx, t, "three")
+
+	// The URL alone restores the view.
+	url := evaluateScript[string](ctx, t, "location.href")
+	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(url))
+	waitForText(ctx, t, "#map-details", "Policies of cart.shop")
+	waitForText(ctx, t, "#services tr.open", "Dashed lines mark changes")
+	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
+	waitUntil(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("script errors: %q", list)
+	}
+}
+
+// largeMesh returns the responses of a waypoint with 1,100 Services, 40 callers
+// and a full history.
+func largeMeshResponses(t *testing.T) map[string]string {
+	type object = map[string]any
+	now := time.Now()
+	var services, routes, callers []object
+	history := object{}
+	for i := range 1100 {
+		host, errors := fmt.Sprintf("api-%04d.team%d.svc.cluster.local", i, i%7), 0
+		if i == 1050 {
+			errors = 40
+		}
+		services = append(services, object{"host": host, "endpoints": 2, "healthy": 2})
+		routes = append(routes, object{
+			"service": host, "port": 80, "route": "default", "requests": 100 + i, "errors": errors, "denied": 0,
+		})
+		for j := range 3 {
+			caller := fmt.Sprintf("spiffe://cluster.local/ns/web/sa/client-%02d", (i+13*j)%40)
+			callers = append(callers, object{
+				"caller": caller, "service": host, "requests": 50, "errors": errors, "denied": 0,
+			})
+		}
+		if i < 50 || i == 1050 {
+			points := make([]object, 180)
+			for k := range points {
+				points[k] = object{
+					"requests": 100 + (k*7+i)%23, "errors": errors * (k / 120), "p99_us": 3000 + 100*(k%9),
+				}
+			}
+			history[host] = object{"points": points, "changes": []time.Time{now.Add(-301 * time.Second)}}
+		}
+	}
+	responses := map[string]string{}
+	for path, value := range map[string]any{
+		"/services": services, "/history": object{"end": now, "step_seconds": 5, "services": history},
+		"/top": object{
+			"at": now, "since": now.Add(-time.Minute), "state": "LIVE", "routes": routes, "callers": callers,
+		},
+	} {
+		text, err := json.Marshal(value)
+		if err != nil {
+			t.Fatal(err)
+		}
+		responses[path] = string(text)
+	}
+	return responses
+}
+
+func TestChartsAndMapWithManyServices(t *testing.T) {
+	address := stubAdminResponses(t, startDemo(t), largeMeshResponses(t))
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForText(ctx, t, "#map-note", "of 3300 connections")
+	waitForText(ctx, t, "#map-services", "api-1050") // the failing one is not left out
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
+	waitUntil(ctx, t, hasSVGPathExpr(".sparkline.rate .line"))
+	checkPageLayouts(ctx, t, "many")
+
+	// A Service far down the list can be opened by its URL, and the map
+	// follows.
+	const host = "api-1050.team0.svc.cluster.local"
+	runActions(ctx, t, chromedp.Navigate("about:blank"),
+		chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
+	waitUntil(ctx, t, hasSVGPathExpr(".chart svg.errors .change"))
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
+	checkPageLayouts(ctx, t, "many-selected")
+
+	click(ctx, t, "#map-callers .node")
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map-callers .node").length == 1 && document.querySelectorAll("#map-services .node").length == 12`)
+	click(ctx, t, `th[data-column="name"] button`)
+	click(ctx, t, `th[data-column="name"] button`)
+	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("api-1059.")`)
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("script errors: %q", list)
+	}
+}
+
+// TestRatesAfterRestart verifies that the totals of a restarted proxy are not
+// subtracted from those of the previous process.
+func TestRatesAfterRestart(t *testing.T) {
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))
+	evaluateScript[bool](ctx, t, `import("./model.js").then(model => {
+		const top = (since, at, n) => ({
+			since: new Date(1000 * since).toISOString(), at: new Date(1000 * at).toISOString(),
+			routes: [{service: "a", port: 80, route: "r", requests: n, errors: 0, denied: 0}],
+		});
+		const samples = [];
+		window.rates = [top(0, 100, 5000), top(0, 102, 5020), top(103, 105, 8), top(103, 107, 28)].map(sample => {
+			const interval = model.addSample(samples, sample);
+			return model.trafficByService(interval).get("a").requests / interval.seconds;
+		}).join(" ");
+	}), true`)
+	waitUntil(ctx, t, "window.rates")
+	if got, want := evaluateScript[string](ctx, t, "window.rates"), "50 10 4 10"; got != want {
+		t.Errorf("rates = %s, want %s", got, want)
+	}
+}

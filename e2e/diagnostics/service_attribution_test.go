@@ -1,0 +1,71 @@
+package diagnostics
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// bearer returns a quoted Authorization value with a token that has the given
+// claims. The signature is invalid, but the proxy checks the claims first.
+func bearerTokenHeader(claims string) string {
+	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+	return fmt.Sprintf(`"Bearer %s.%s.%s"`, encode(`{"alg":"ES256"}`),
+		encode(`{"iss":"issuer@example","sub":"a",`+claims+`}`), encode(strings.Repeat("x", 64)))
+}
+
+// watch starts the sources of the admin UI that only collect data while it is
+// open, and returns the live requests.
+func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
+	t.Helper()
+	w.httpGet(w.admin.AdminAddr().String(), "/top")
+	watcher, err := w.mesh.Waypoint.Tap().Watch(tap.Filter{Status: "failed"})
+	testutil.NoError(t, err)
+	t.Cleanup(watcher.Close)
+	return watcher.Requests
+}
+
+// checkAttribution verifies that the live requests and the route counts show
+// the row's request under the Service that the client called.
+func (w *observedMesh) checkServiceAttribution(t *testing.T, r *failureCase, live <-chan *tap.Request) {
+	t.Helper()
+	host := func(service string) string {
+		if service == "" {
+			return ""
+		}
+		return service + ".svc.cluster.local"
+	}
+	var got *tap.Request
+	for timeout := time.After(30 * time.Second); got == nil || got.Service != host(r.service) || got.Cause != r.cause; {
+		select {
+		case got = <-live:
+		case <-timeout:
+			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.service, r.cause, got)
+		}
+	}
+	if got.Backend != host(r.backend) || got.RewrittenPath != r.rewrittenPath ||
+		r.applicationStatus != "" && got.RespondedBy != "application" {
+		t.Errorf("unexpected live request: %+v", got)
+	}
+	fake.Eventually(t, "the route's counts", func() error {
+		var top admin.TopSnapshot
+		testutil.NoError(t, json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top))
+		if !slices.ContainsFunc(top.Routes, func(c metrics.RouteCounts) bool {
+			return c.Service == host(r.service) && c.Backend == host(r.backend) &&
+				(r.cause == "" || c.Errors > 0) && (r.denyingPolicy == "" || c.Denied > 0)
+		}) {
+			return fmt.Errorf("routes: %+v", top.Routes)
+		}
+		return nil
+	})
+}

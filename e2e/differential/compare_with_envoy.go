@@ -1,0 +1,257 @@
+package differential
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/gen"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/oracle"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
+)
+
+const (
+	policySetsPerBatch   = 400 // sets per Envoy route configuration
+	requestsPerPolicySet = 50
+	connsPerBatch        = 32 // with random addresses and listeners
+	maxConcurrentConns   = 16 // Envoy has a single worker
+)
+
+// A Failure is a pair for which authz and Envoy differ in a way that no
+// exception explains.
+type Failure struct {
+	PolicySet   *pair.PolicySet
+	Request     *pair.Request
+	Conn        *pair.ConnSpec
+	Description string
+}
+
+// A Report holds the statistics and failures of a differential run.
+type Report struct {
+	ComparisonCount, PolicySetCount int
+	// Denied is the number of pairs that Envoy denied. WithMatchedPolicy is the
+	// number for which it named a matching policy.
+	DeniedCount, MatchedPolicyCount int
+	// Malformed counts the requests that Envoy rejected before they reached its
+	// filters, by Envoy's reason.
+	MalformedByReason map[string]int
+	// DeliberateDifferences counts the pairs whose difference is explained, by
+	// exception.
+	DeliberateDifferences map[oracle.EnvoyDeviation]int
+	// Failures holds the first few failures. FailureCount is the total number.
+	Failures     []Failure
+	FailureCount int
+
+	mu sync.Mutex
+}
+
+func newReport() *Report {
+	return &Report{MalformedByReason: map[string]int{}, DeliberateDifferences: map[oracle.EnvoyDeviation]int{}}
+}
+
+// maxFailures is the number of failures that a report keeps.
+const maxFailures = 8
+
+// CompareHTTP compares authz with e on at least the given number of HTTP pairs,
+// generated from seed. It stops early after maxFailures failures.
+func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
+	r := newReport()
+	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxFailures; load++ {
+		sets, compiled, err := generatePolicySets(seed, load, false)
+		if err != nil {
+			return r, err
+		}
+		if err := e.LoadPolicySets(ctx, sets); err != nil {
+			return r, fmt.Errorf("seed %d, load %d: %w", seed, load, err)
+		}
+		r.PolicySetCount += len(sets)
+		if err := r.runBatch(ctx, e, seed, load, sets, compiled); err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+// CompareTCP compares authz with Envoy's network filters on at least the given
+// number of TCP sessions, generated from seed. It stops early after maxFailures
+// failures.
+func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
+	r := newReport()
+	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxFailures; load++ {
+		sets, compiled, err := generatePolicySets(^seed, load, true)
+		if err != nil {
+			return r, err
+		}
+		w := gen.New(^seed, ^load)
+		var sessions []reference.TCPSession
+		perSet := min(requestsPerPolicySet, (pairs-r.ComparisonCount)/policySetsPerBatch+1)
+		for i, s := range sets {
+			for _, request := range w.RandomRequests(s, perSet) {
+				sessions = append(sessions, reference.TCPSession{PolicySetIndex: i, Conn: w.RandomConn(nil), Request: request})
+			}
+		}
+		outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
+		if err != nil {
+			return r, fmt.Errorf("seed %d, load %d: %w", seed, load, err)
+		}
+		r.PolicySetCount += len(sets)
+		for i, s := range sessions {
+			view, _ := s.Request.ToAuthzRequest(s.Conn, 0)
+			r.recordComparison(sets[s.PolicySetIndex], compiled[s.PolicySetIndex], s.Request, s.Conn, view, outcomes[i])
+		}
+	}
+	return r, nil
+}
+
+// generateSets generates and compiles the policy sets for one Envoy
+// configuration. Half are raw RBAC protobufs, and half are translated from
+// AuthorizationPolicy objects.
+func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*pair.CompiledPolicySet, error) {
+	var sets []*pair.PolicySet
+	var compiled []*pair.CompiledPolicySet
+	for i := range uint64(policySetsPerBatch) {
+		w := gen.New(seed, load*policySetsPerBatch+i)
+		var s *pair.PolicySet
+		origin := "RBAC"
+		if i%2 == 0 {
+			s = w.RawRBACSet(network)
+		} else {
+			origin = "AuthorizationPolicy"
+			var err error
+			if s, err = w.IstioPolicySet(network); err != nil {
+				return nil, nil, fmt.Errorf("seed %d, load %d, set %d: %w", seed, load, i, err)
+			}
+		}
+		s.Origin = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
+		c, err := s.Compile()
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", s.Origin, err)
+		}
+		sets, compiled = append(sets, s), append(compiled, c)
+	}
+	return sets, compiled, nil
+}
+
+func (r *Report) runBatch(
+	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.PolicySet, compiled []*pair.CompiledPolicySet,
+) error {
+	w := gen.New(seed, ^load)
+	conns := make([]*pair.ConnSpec, connsPerBatch)
+	queries := make([][]reference.Query, connsPerBatch)
+	for i := range conns {
+		conns[i] = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
+	}
+	for i, s := range sets {
+		for _, request := range w.RandomRequests(s, requestsPerPolicySet) {
+			k := w.IntN(connsPerBatch)
+			queries[k] = append(queries[k], reference.Query{PolicySetIndex: i, Request: request})
+		}
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxConcurrentConns)
+	for k, c := range conns {
+		port := e.Port(c.Listener)
+		group.Go(func() error {
+			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
+				r.checkReply(c, port, sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
+			})
+		})
+	}
+	return group.Wait()
+}
+
+// checkReply compares Envoy's reply to one HTTP request with authz's outcome,
+// and records the result in r.
+func (r *Report) checkReply(
+	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request, reply *reference.Reply,
+) {
+	fail := func(description string) { r.recordFailure(s, request, c, description) }
+	view, ok := request.ToAuthzRequest(c, port)
+	if reason := reply.MalformedReason(); reason != "" {
+		r.withLock(func() { r.MalformedByReason[reason]++ })
+		return
+	}
+	if !ok {
+		fail("envoy takes a path that cannot be normalised")
+		return
+	}
+	if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
+		fail(mismatch)
+		return
+	}
+	envoy, err := reply.Outcome()
+	if err != nil {
+		fail(err.Error())
+		return
+	}
+	r.recordComparison(s, compiled, request, c, view, envoy)
+}
+
+// recordPair compares authz's outcome for one pair with the outcome envoy, and
+// updates the statistics in r.
+func (r *Report) recordComparison(
+	s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSpec, view *authz.Request,
+	envoy pair.ChainOutcome,
+) {
+	explain := false
+	r.withLock(func() { explain = r.ComparisonCount%8 == 0 })
+	exceptions, difference := compareOutcomes(s, compiled, view, envoy, explain)
+	if difference != "" {
+		r.recordFailure(s, request, c, difference)
+	}
+	r.withLock(func() {
+		r.ComparisonCount++
+		if !envoy.Allowed {
+			r.DeniedCount++
+		}
+		for _, f := range envoy.Filters {
+			if f.MatchedPolicy != "" || f.ShadowPolicy != "" {
+				r.MatchedPolicyCount++
+				break
+			}
+		}
+		for e := range oracle.DeviationNames {
+			if exceptions&e != 0 {
+				r.DeliberateDifferences[e]++
+			}
+		}
+	})
+}
+
+// recordFailure counts a failure. It keeps only the first of consecutive
+// failures for one set, because they often have the same cause.
+func (r *Report) recordFailure(s *pair.PolicySet, request *pair.Request, c *pair.ConnSpec, description string) {
+	r.withLock(func() {
+		if r.FailureCount++; len(r.Failures) < maxFailures &&
+			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {
+			r.Failures = append(r.Failures, Failure{s, request, c, description})
+		}
+	})
+}
+
+func (r *Report) withLock(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f()
+}
+
+// String returns a human-readable summary of the report.
+func (r *Report) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n", r.ComparisonCount,
+		r.PolicySetCount, r.DeniedCount, r.MatchedPolicyCount, r.FailureCount)
+	for e, name := range oracle.DeviationNames {
+		if n := r.DeliberateDifferences[e]; n > 0 {
+			fmt.Fprintf(&b, "%8d differ deliberately: %s\n", n, name)
+		}
+	}
+	for reason, n := range r.MalformedByReason {
+		fmt.Fprintf(&b, "%8d more requests that Envoy's parser refused: %s\n", n, reason)
+	}
+	return b.String()
+}

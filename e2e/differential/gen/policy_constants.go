@@ -1,0 +1,150 @@
+package gen
+
+import (
+	"strings"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	uritemplatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/path/match/uri_template/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+)
+
+// policyConstants holds the values that the policies of a set match against.
+type policyLiterals struct {
+	headers    map[string][]string // by lower-case name
+	paths      []string            // from url_path and templates
+	principals []string
+	claims     map[string][]string // by the last key of the metadata path
+}
+
+// extractConstants returns the constants in the policies of s. For a regular
+// expression, it uses a string that is likely to match.
+func (w Generator) extractPolicyLiterals(s *pair.PolicySet) *policyLiterals {
+	c := &policyLiterals{headers: map[string][]string{}, claims: map[string][]string{}}
+	for _, f := range s.Filters {
+		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
+			walkMessage(rules.ProtoReflect(), func(m proto.Message) bool { return w.collectPolicyLiterals(c, m) })
+		}
+	}
+	return c
+}
+
+// collectConstants adds the constants of m to c if m is a matcher for a known
+// attribute. It reports whether the walk should descend into m.
+func (w Generator) collectPolicyLiterals(c *policyLiterals, m proto.Message) bool {
+	switch m := m.(type) {
+	case *routev3.HeaderMatcher:
+		name := strings.ToLower(m.GetName())
+		c.headers[name] = append(c.headers[name], w.stringsInMatcher(m)...)
+		return false
+	case *matcherv3.PathMatcher:
+		c.paths = append(c.paths, w.stringsInMatcher(m)...)
+		return false
+	case *uritemplatev3.UriTemplateMatchConfig:
+		c.paths = append(c.paths, w.pathForTemplate(m.GetPathTemplate()))
+		return false
+	case *matcherv3.FilterStateMatcher:
+		c.principals = append(c.principals, w.stringsInMatcher(m)...)
+		return false
+	case *matcherv3.MetadataMatcher:
+		if n := len(m.GetPath()); n > 0 {
+			key := m.GetPath()[n-1].GetKey()
+			c.claims[key] = append(c.claims[key], w.stringsInMatcher(m.GetValue())...)
+		}
+		return false
+	}
+	return true
+}
+
+// matcherStrings returns the strings that the matcher m compares with, from all
+// of its fields.
+func (w Generator) stringsInMatcher(m proto.Message) []string {
+	all := []string{}
+	walkMessage(m.ProtoReflect(), func(m proto.Message) bool {
+		switch m := m.(type) {
+		case *matcherv3.RegexMatcher:
+			all = append(all, w.sampleRegexMatch(m.GetRegex()))
+			return false
+		case *matcherv3.StringMatcher:
+			for _, s := range []string{m.GetExact(), m.GetPrefix(), m.GetSuffix(), m.GetContains()} {
+				if s != "" {
+					all = append(all, s)
+				}
+			}
+		case *routev3.HeaderMatcher:
+			for _, s := range []string{
+				m.GetExactMatch(), m.GetPrefixMatch(), m.GetSuffixMatch(), m.GetContainsMatch(),
+			} {
+				if s != "" {
+					all = append(all, s)
+				}
+			}
+		}
+		return true
+	})
+	return all
+}
+
+// pathForTemplate returns a path that is likely to match template.
+func (w Generator) pathForTemplate(template string) string {
+	var b strings.Builder
+	for i := 0; i < len(template); i++ {
+		switch c := template[i]; {
+		case strings.HasPrefix(template[i:], "**"):
+			b.WriteString(pickRandom(w, []string{"", "x", "x/y", "x/", "/"}))
+			i++
+		case c == '*':
+			b.WriteString(pickRandom(w, []string{"x", "a.b~c", "%61", "a=b", "", "a:b@c"}))
+		case c == '{':
+			body, _, _ := strings.Cut(template[i+1:], "}")
+			i += len(body) + 1
+			if _, form, ok := strings.Cut(body, "="); ok {
+				b.WriteString(w.pathForTemplate(form))
+			} else {
+				b.WriteString(pickRandom(w, []string{"v1", "1", ""}))
+			}
+		default:
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// walkMessage calls visit for m and, unless visit returns false, for the
+// messages nested in m. It unpacks Any messages.
+func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
+	if !m.IsValid() || !visit(m.Interface()) {
+		return
+	}
+	if any, ok := m.Interface().(interface {
+		UnmarshalNew() (proto.Message, error)
+	}); ok {
+		if inner, err := any.UnmarshalNew(); err == nil {
+			walkMessage(inner.ProtoReflect(), visit)
+		}
+		return
+	}
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() { // fixed order keeps seeds reproducible
+		field := fields.Get(i)
+		if !m.Has(field) || field.Message() == nil {
+			continue
+		}
+		switch v := m.Get(field); {
+		case field.IsMap():
+			for _, key := range sortedKeys(v.Map()) {
+				walkMessage(v.Map().Get(key).Message(), visit)
+			}
+		case field.IsList():
+			for k := range v.List().Len() {
+				walkMessage(v.List().Get(k).Message(), visit)
+			}
+		default:
+			walkMessage(v.Message(), visit)
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package gen
+
+import (
+	"fmt"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	uritemplatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/path/match/uri_template/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+)
+
+// RawSet returns a set of RBAC protobufs that no control plane would generate,
+// with any matcher in any position and with nesting. If network is true, it
+// omits HTTP matchers, which Envoy's network filter rejects.
+func (w Generator) RawRBACSet(network bool) *pair.PolicySet {
+	s := &pair.PolicySet{IsNetworkFilter: network}
+	r := rbacGenerator{w, network}
+	for range pickRandom(w, []int{1, 1, 1, 2, 3, pair.MaxRBACFilters}) {
+		var f pair.RBACFilter
+		if !w.chanceOneIn(8) {
+			f.Rules = r.randomRules()
+		}
+		if w.chanceOneIn(3) {
+			f.ShadowRules = r.randomRules()
+		}
+		s.Filters = append(s.Filters, f)
+	}
+	return s
+}
+
+type rbacGenerator struct {
+	Generator
+	forNetworkFilter bool
+}
+
+// policyNames lists names that sort in an unexpected order or contain
+// characters that are replaced in response code details. The empty name is
+// excluded, because Envoy reports it like no match.
+var policyNames = []string{
+	"ns[shop]-policy[p]-rule[0]", "ns[shop]-policy[p]-rule[2]", "ns[shop]-policy[p]-rule[10]", "a", "B", "b", "a b",
+	"a\tb", "é", "ø",
+	"\u2028", `q"uote\`, "10", "9", "none", "Z", "zz", "<x>", "a\u00a0b", "\U0001F600", "\uffff", "a]b", "%41",
+}
+
+func (w rbacGenerator) randomRules() *rbacv3.RBAC {
+	m := &rbacv3.RBAC{
+		Action: pickRandom(w.Generator, []rbacv3.RBAC_Action{
+			rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG,
+		}),
+		Policies: map[string]*rbacv3.Policy{},
+	}
+	for range pickRandom(w.Generator, []int{0, 1, 1, 2, 2, 3, 5}) {
+		m.Policies[pickRandom(w.Generator, policyNames)] = &rbacv3.Policy{
+			Permissions: randomSlice(w.Generator, 1, 2, func() *rbacv3.Permission { return w.randomPermission(2) }),
+			Principals:  randomSlice(w.Generator, 1, 2, func() *rbacv3.Principal { return w.randomPrincipal(2) }),
+		}
+	}
+	return m
+}
+
+func (w rbacGenerator) randomPermission(depth int) *rbacv3.Permission {
+	set := func() *rbacv3.Permission_Set {
+		return &rbacv3.Permission_Set{
+			Rules: randomSlice(w.Generator, 1, 3, func() *rbacv3.Permission { return w.randomPermission(depth - 1) }),
+		}
+	}
+	m := &rbacv3.Permission{}
+	if depth > 0 && w.chanceOneIn(2) {
+		switch w.IntN(3) {
+		case 0:
+			m.Rule = &rbacv3.Permission_AndRules{AndRules: set()}
+		case 1:
+			m.Rule = &rbacv3.Permission_OrRules{OrRules: set()}
+		default:
+			m.Rule = &rbacv3.Permission_NotRule{NotRule: w.randomPermission(depth - 1)}
+		}
+		return m
+	}
+	n := w.IntN(14)
+	if w.forNetworkFilter && n < 8 {
+		n = 8 + w.IntN(6)
+	}
+	switch n {
+	case 0, 1, 2:
+		m.Rule = &rbacv3.Permission_Header{Header: w.headerMatcher()}
+	case 3, 4, 5:
+		m.Rule = &rbacv3.Permission_UrlPath{UrlPath: w.pathMatcher()}
+	case 6, 7:
+		m.Rule = &rbacv3.Permission_UriTemplate{UriTemplate: w.templateMatcher()}
+	case 8:
+		m.Rule = &rbacv3.Permission_DestinationIp{DestinationIp: w.randomCIDR()}
+	case 9:
+		m.Rule = &rbacv3.Permission_DestinationPort{DestinationPort: uint32(w.randomPort())}
+	case 10:
+		start := int32(w.randomPort())
+		m.Rule = &rbacv3.Permission_DestinationPortRange{
+			DestinationPortRange: &typev3.Int32Range{Start: start, End: start + 1 + int32(w.IntN(65536-int(start)))},
+		}
+	case 11:
+		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.stringMatcher(kindServerName)}
+	case 12:
+		if w.chanceOneIn(2) {
+			m.Rule = &rbacv3.Permission_Metadata{Metadata: w.metadataMatcher()}
+		} else {
+			m.Rule = &rbacv3.Permission_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
+		}
+	default:
+		m.Rule = &rbacv3.Permission_Any{Any: true}
+	}
+	return m
+}
+
+func (w rbacGenerator) randomPrincipal(depth int) *rbacv3.Principal {
+	set := func() *rbacv3.Principal_Set {
+		return &rbacv3.Principal_Set{
+			Ids: randomSlice(w.Generator, 1, 3, func() *rbacv3.Principal { return w.randomPrincipal(depth - 1) }),
+		}
+	}
+	m := &rbacv3.Principal{}
+	if depth > 0 && w.chanceOneIn(2) {
+		switch w.IntN(3) {
+		case 0:
+			m.Identifier = &rbacv3.Principal_AndIds{AndIds: set()}
+		case 1:
+			m.Identifier = &rbacv3.Principal_OrIds{OrIds: set()}
+		default:
+			m.Identifier = &rbacv3.Principal_NotId{NotId: w.randomPrincipal(depth - 1)}
+		}
+		return m
+	}
+	n := w.IntN(14)
+	if w.forNetworkFilter && n < 4 {
+		n = 4 + w.IntN(10)
+	}
+	switch n {
+	case 0, 1, 2:
+		m.Identifier = &rbacv3.Principal_Header{Header: w.headerMatcher()}
+	case 3:
+		m.Identifier = &rbacv3.Principal_UrlPath{UrlPath: w.pathMatcher()}
+	case 4:
+		m.Identifier = &rbacv3.Principal_SourceIp{SourceIp: w.randomCIDR()}
+	case 5:
+		m.Identifier = &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: w.randomCIDR()}
+	case 6:
+		m.Identifier = &rbacv3.Principal_RemoteIp{RemoteIp: w.randomCIDR()}
+	case 7:
+		a := &rbacv3.Principal_Authenticated{}
+		if !w.chanceOneIn(4) {
+			a.PrincipalName = w.stringMatcher(pickRandom(w.Generator, []valueKind{kindPrincipal, kindSubject}))
+		}
+		m.Identifier = &rbacv3.Principal_Authenticated_{Authenticated: a}
+	case 8, 9:
+		m.Identifier = &rbacv3.Principal_FilterState{FilterState: w.filterStateMatcher()}
+	case 10, 11:
+		m.Identifier = &rbacv3.Principal_Metadata{Metadata: w.metadataMatcher()}
+	case 12:
+		m.Identifier = &rbacv3.Principal_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
+	default:
+		m.Identifier = &rbacv3.Principal_Any{Any: true}
+	}
+	return m
+}
+
+func (w rbacGenerator) pathMatcher() *matcherv3.PathMatcher {
+	return &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: w.stringMatcher(kindPath)}}
+}
+
+var pathTemplates = []string{
+	"/*", "/**", "/admin/*", "/admin/**", "/*/b/*", "/api/{version}/items/{id}", "/api/{rest=**}", "/public/*.html",
+	"/{a=*}/x/{b=**}", "/a/b/c",
+	"/a/**/c", "/**/c.html", "/api/{v=v1/*}/1", "/{x}/{y}.json", "/~a/*", "/a%2fb/*", "/*/**",
+}
+
+func (w rbacGenerator) templateMatcher() *corev3.TypedExtensionConfig {
+	a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: pickRandom(w.Generator, pathTemplates)})
+	if err != nil {
+		panic(fmt.Sprint("marshalling a template: ", err)) // cannot happen
+	}
+	return &corev3.TypedExtensionConfig{Name: "envoy.path.match.uri_template.uri_template_matcher", TypedConfig: a}
+}

@@ -1,0 +1,164 @@
+package gen
+
+import (
+	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+)
+
+// headerValueKind returns the kind of value that the named header carries.
+func headerValueKind(header string) valueKind {
+	switch header {
+	case ":method":
+		return kindMethod
+	case ":authority", "host":
+		return kindHost
+	case ":path":
+		return kindPath
+	}
+	return kindHeaderValue
+}
+
+// headerMatcher returns a random header matcher, which may use current or
+// deprecated fields.
+func (w rbacGenerator) headerMatcher() *routev3.HeaderMatcher {
+	name := pickRandom(w.Generator, headerNames)
+	k := headerValueKind(name)
+	m := &routev3.HeaderMatcher{Name: name, InvertMatch: w.chanceOneIn(4), TreatMissingHeaderAsEmpty: w.chanceOneIn(4)}
+	switch w.IntN(14) {
+	case 0:
+	case 1, 2:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PresentMatch{PresentMatch: w.chanceOneIn(2)}
+	case 3:
+		start := int64(w.IntN(12) - 2)
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_RangeMatch{
+			RangeMatch: &typev3.Int64Range{Start: start, End: start + int64(w.IntN(10))},
+		}
+	case 4:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ExactMatch{ExactMatch: w.randomWord(k)}
+	case 5:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PrefixMatch{PrefixMatch: w.nonEmptyWord(k)}
+	case 6:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SuffixMatch{SuffixMatch: w.nonEmptyWord(k)}
+	case 7:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: w.nonEmptyWord(k)}
+	case 8:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SafeRegexMatch{SafeRegexMatch: w.regexMatcher(k)}
+	default:
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: w.stringMatcher(k)}
+	}
+	return m
+}
+
+func (w rbacGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
+	if w.chanceOneIn(4) && !w.forNetworkFilter {
+		ranges := randomSlice(w.Generator, 1, 2, func() *xdscorev3.CidrRange {
+			r := w.randomCIDR()
+			return &xdscorev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()}
+		})
+		return &matcherv3.FilterStateMatcher{Key: pair.AddressFilterStateKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
+			AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: w.chanceOneIn(3)},
+		}}
+	}
+	key := authz.PeerPrincipal
+	if w.chanceOneIn(10) {
+		key = "differential.absent"
+	}
+	return &matcherv3.FilterStateMatcher{
+		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.stringMatcher(kindPrincipal)},
+	}
+}
+
+func (w rbacGenerator) sourcedMetadataMatcher() *rbacv3.SourcedMetadata {
+	m := &rbacv3.SourcedMetadata{MetadataMatcher: w.metadataMatcher()}
+	if !w.chanceOneIn(3) {
+		m.MetadataSource = rbacv3.MetadataSource_ROUTE
+		m.MetadataMatcher.Filter = pair.RouteMetadataNamespace
+		m.MetadataMatcher.Path = metadataPath(pickRandom(w.Generator, []string{"tier", "level", "on", "tags", "absent"}))
+	}
+	return m
+}
+
+var claimNames = []string{"iss", "sub", "aud", "azp", "groups", "nested", "level", "ok", "nothing"}
+
+func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
+	var all []*matcherv3.MetadataMatcher_PathSegment
+	for _, name := range names {
+		all = append(all,
+			&matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: name}})
+	}
+	return all
+}
+
+func (w rbacGenerator) metadataMatcher() *matcherv3.MetadataMatcher {
+	m := &matcherv3.MetadataMatcher{Filter: pair.JWTMetadataNamespace, Invert: w.chanceOneIn(4), Value: w.valueMatcher(2)}
+	switch w.IntN(8) {
+	case 0:
+		m.Filter, m.Path = pair.NonJWTMetadataNamespace, metadataPath(pair.NonJWTMetadataKey)
+	case 1:
+		m.Path = metadataPath(pair.JWTPayloadKey, "nested", pickRandom(w.Generator, claimNames))
+	case 2:
+		m.Filter, m.Path = "differential.absent", metadataPath("a")
+	default:
+		m.Path = metadataPath(pair.JWTPayloadKey, pickRandom(w.Generator, claimNames))
+	}
+	return m
+}
+
+func (w rbacGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
+	m := &matcherv3.ValueMatcher{}
+	switch n := w.IntN(10); {
+	case depth > 0 && n == 0:
+		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{
+			ListMatch: &matcherv3.ListMatcher{
+				MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.valueMatcher(depth - 1)},
+			},
+		}
+	case depth > 0 && n == 1:
+		m.MatchPattern = &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{
+			ValueMatchers: randomSlice(w.Generator, 2, 3, func() *matcherv3.ValueMatcher {
+				return w.valueMatcher(depth - 1)
+			}),
+		}}
+	case n == 2:
+		m.MatchPattern = &matcherv3.ValueMatcher_NullMatch_{NullMatch: &matcherv3.ValueMatcher_NullMatch{}}
+	case n == 3:
+		m.MatchPattern = &matcherv3.ValueMatcher_BoolMatch{BoolMatch: w.chanceOneIn(2)}
+	case n == 4:
+		m.MatchPattern = &matcherv3.ValueMatcher_PresentMatch{PresentMatch: !w.chanceOneIn(3)}
+	case n == 5:
+		d := &matcherv3.DoubleMatcher{
+			MatchPattern: &matcherv3.DoubleMatcher_Exact{Exact: pickRandom(w.Generator, sampleNumbers)},
+		}
+		if w.chanceOneIn(2) {
+			start := pickRandom(w.Generator, sampleNumbers)
+			d.MatchPattern = &matcherv3.DoubleMatcher_Range{
+				Range: &typev3.DoubleRange{Start: start, End: start + pickRandom(w.Generator, []float64{0, 0.5, 1, 100})},
+			}
+		}
+		m.MatchPattern = &matcherv3.ValueMatcher_DoubleMatch{DoubleMatch: d}
+	default:
+		m.MatchPattern = &matcherv3.ValueMatcher_StringMatch{StringMatch: w.stringMatcher(kindClaim)}
+	}
+	return m
+}
+
+var sampleNumbers = []float64{0, 1, 1.5, 2, 3, -1, 1e300, 9007199254740993}
+
+// randomCIDR returns a range around one of sampleAddrs.
+func (w Generator) randomCIDR() *corev3.CidrRange {
+	addr := pickRandom(w, sampleAddrs)
+	m := &corev3.CidrRange{AddressPrefix: addr.String()}
+	if !w.chanceOneIn(10) { // an absent length means 0
+		m.PrefixLen = wrapperspb.UInt32(uint32(pickRandom(w,
+			[]int{0, 1, 7, 8, 9, 15, 16, 24, 31, 32, 33, 48, 64, 96, 104, 112, 127, 128})))
+	}
+	return m
+}

@@ -1,0 +1,187 @@
+package gen
+
+import (
+	"regexp"
+	"regexp/syntax"
+	"strings"
+
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+)
+
+// validUTF8 removes invalid UTF-8 from s, because a protobuf string cannot hold
+// it.
+func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
+
+// stringMatcher returns a random string matcher for values of kind k.
+func (w Generator) stringMatcher(k valueKind) *matcherv3.StringMatcher {
+	m := &matcherv3.StringMatcher{IgnoreCase: w.chanceOneIn(4)}
+	switch w.IntN(6) {
+	case 0, 1:
+		m.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: w.randomWord(k)}
+	case 2:
+		m.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: w.nonEmptyWord(k)}
+	case 3:
+		m.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: w.nonEmptyWord(k)}
+	case 4:
+		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: w.nonEmptyWord(k)}
+	default:
+		m.IgnoreCase = false // Envoy rejects ignore_case with a regex
+		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: w.regexMatcher(k)}
+	}
+	return m
+}
+
+// regexMatcher returns a random regular expression matcher. It uses only syntax
+// on which RE2 and its descendant, Go's regexp, agree.
+func (w Generator) regexMatcher(k valueKind) *matcherv3.RegexMatcher {
+	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
+	if w.chanceOneIn(8) {
+		m.Regex = "(?i)" + m.Regex
+	}
+	if w.chanceOneIn(16) {
+		m.EngineType = &matcherv3.RegexMatcher_GoogleRe2{GoogleRe2: &matcherv3.RegexMatcher_GoogleRE2{}}
+	}
+	return m
+}
+
+func (w Generator) randomRegex(k valueKind, depth int) string {
+	var b strings.Builder
+	for range 1 + w.IntN(3) {
+		switch n := w.IntN(14); {
+		case n < 4:
+			b.WriteString(regexp.QuoteMeta(w.randomWord(k)))
+		case n < 7:
+			b.WriteString(pickRandom(w, []string{".*", ".+", ".", ".?", "(.+/|)", ".{2,4}"}))
+		case n < 9:
+			b.WriteString(pickRandom(w, []string{
+				"[a-z]+", "[^/]*", "[0-9]+", `\d`, `\w+`, `\s`, `[[:alpha:]]*`, `\.`, "[^a]", `\pL`, `\x{e9}`, "/ns/",
+			}))
+		case n < 10:
+			b.WriteString(pickRandom(w, []string{"^", "$", `\b`}))
+		case depth > 0 && n < 12:
+			b.WriteString("(" + w.randomRegex(k, depth-1) + "|" + w.randomRegex(k, depth-1) + ")")
+		case depth > 0:
+			b.WriteString("(?:" + w.randomRegex(k, depth-1) + ")" + pickRandom(w, []string{"?", "*", "+", "{1,2}"}))
+		}
+	}
+	if b.Len() == 0 {
+		return ".*"
+	}
+	return b.String()
+}
+
+// sampleMatch returns a string that is likely to match the regular expression
+// expr.
+func (w Generator) sampleRegexMatch(expr string) string {
+	re, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil {
+		return ""
+	}
+	var b strings.Builder
+	w.writeSampleRegexMatch(&b, re)
+	return b.String()
+}
+
+func (w Generator) writeSampleRegexMatch(b *strings.Builder, re *syntax.Regexp) {
+	repeat := func(lo, hi int) {
+		for range lo + w.IntN(hi-lo+1) {
+			w.writeSampleRegexMatch(b, re.Sub[0])
+		}
+	}
+	switch re.Op {
+	case syntax.OpLiteral:
+		b.WriteString(string(re.Rune))
+	case syntax.OpCharClass:
+		if len(re.Rune) > 1 {
+			i := 2 * w.IntN(len(re.Rune)/2)
+			b.WriteRune(re.Rune[i] + rune(w.IntN(int(min(re.Rune[i+1]-re.Rune[i], 60))+1)))
+		}
+	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
+		b.WriteString(pickRandom(w, []string{"a", "/", "1", "x", "é"}))
+	case syntax.OpStar:
+		repeat(0, 2)
+	case syntax.OpPlus:
+		repeat(1, 2)
+	case syntax.OpQuest:
+		repeat(0, 1)
+	case syntax.OpRepeat:
+		repeat(re.Min, max(re.Min, min(re.Max, re.Min+2)))
+	case syntax.OpCapture:
+		w.writeSampleRegexMatch(b, re.Sub[0])
+	case syntax.OpConcat:
+		for _, sub := range re.Sub {
+			w.writeSampleRegexMatch(b, sub)
+		}
+	case syntax.OpAlternate:
+		w.writeSampleRegexMatch(b, pickRandom(w, re.Sub))
+	}
+}
+
+// mutate returns s after zero or more small random edits.
+func (w Generator) mutateString(s string) string {
+	for !w.chanceOneIn(2) {
+		s = w.mutateStringOnce(s)
+	}
+	return s
+}
+
+func (w Generator) mutateStringOnce(s string) string {
+	at := 0
+	if s != "" {
+		at = w.IntN(len(s))
+	}
+	switch w.IntN(14) {
+	case 0:
+		return s[:at]
+	case 1:
+		return s[min(at, 1):]
+	case 2:
+		if s != "" {
+			return s[:len(s)-1]
+		}
+		return s
+	case 3:
+		return s + pickRandom(w, []string{"a", "/", ".", ",", " x", "0", ":80", "*"})
+	case 4:
+		return pickRandom(w, []string{"a", "/", ".", ",", "x "}) + s
+	case 5:
+		if s == "" {
+			return s
+		}
+		return s[:at] + string([]byte{s[at] ^ 0x20}) + s[at+1:]
+	case 6:
+		return strings.ToUpper(s)
+	case 7:
+		return strings.ToLower(s)
+	case 8:
+		return s[:at] + pickRandom(w, []string{"\xff", "\xc3", "\xe9", "\xc9", "日", "é", "\u2028", "\x80"}) + s[at:]
+	case 9:
+		return s + "," + s
+	case 10:
+		return ""
+	case 11:
+		if w.chanceOneIn(8) {
+			return s + strings.Repeat("a", 1000+w.IntN(3000))
+		}
+		return s + s
+	case 12:
+		if s == "" {
+			return s
+		}
+		return s[:at] + string([]byte{s[at] + 1}) + s[at+1:]
+	}
+	return s
+}
+
+// sanitizeHeaderValue makes s a valid header value. It removes control
+// characters, as well as leading and trailing spaces, which are not part of a
+// value.
+func sanitizeHeaderValue(s string) string {
+	b := make([]byte, 0, len(s))
+	for i := range len(s) {
+		if c := s[i]; c >= 0x20 && c != 0x7f {
+			b = append(b, c)
+		}
+	}
+	return strings.Trim(string(b), " ")
+}

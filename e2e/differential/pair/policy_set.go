@@ -1,0 +1,155 @@
+package pair
+
+import (
+	"fmt"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/rbac"
+)
+
+// MaxFilters is the maximum number of RBAC filters in a chain. istiod generates
+// up to three.
+const MaxRBACFilters = 4
+
+// A Set holds the policies of one filter chain.
+type PolicySet struct {
+	// Filters holds at most MaxFilters filters, in chain order.
+	Filters []RBACFilter
+	// Network reports whether the filters are network filters, which do not see
+	// HTTP attributes.
+	IsNetworkFilter bool
+	// Origin describes the generator and the seed that produced the set.
+	Origin string
+}
+
+// A Filter is one RBAC filter. If Rules is nil, the filter enforces nothing. If
+// ShadowRules is nil, it reports no shadow result.
+type RBACFilter struct {
+	Rules, ShadowRules *rbacv3.RBAC
+}
+
+// StatPrefix returns the prefix for the metadata keys of the i-th filter. All
+// filters share one metadata namespace, so without it they would overwrite each
+// other's results.
+func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
+
+// HTTPFilterConfig returns the configuration of the i-th filter as an HTTP
+// filter.
+func (s *PolicySet) HTTPFilterConfig(i int) *httpv3.RBAC {
+	f := s.Filters[i]
+	return &httpv3.RBAC{
+		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
+		ShadowRulesStatPrefix: StatPrefix(i),
+	}
+}
+
+// NetworkFilterConfig returns the configuration of the i-th filter as a network
+// filter.
+func (s *PolicySet) NetworkFilterConfig(i int) *networkv3.RBAC {
+	f := s.Filters[i]
+	return &networkv3.RBAC{
+		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
+	}
+}
+
+// A CompiledSet is a [Set] that has been compiled for evaluation by authz.
+type CompiledPolicySet struct {
+	chain           authz.Chain
+	isNetworkFilter bool
+}
+
+// Compile compiles s for authz, using the same front end as the proxy.
+func (s *PolicySet) Compile() (*CompiledPolicySet, error) {
+	c := &CompiledPolicySet{isNetworkFilter: s.IsNetworkFilter}
+	for i := range s.Filters {
+		var f *rbac.Filter
+		var err error
+		if s.IsNetworkFilter {
+			f, err = rbac.FromNetwork(s.NetworkFilterConfig(i))
+		} else {
+			f, err = rbac.FromHTTP(s.HTTPFilterConfig(i))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("filter %d: %w", i, err)
+		}
+		c.chain = append(c.chain, authz.Stage{Shadow: f.Shadow, Enforced: f.Enforced})
+	}
+	return c, nil
+}
+
+// An Outcome is the result of evaluating a filter chain for a request, in terms
+// of Envoy's dynamic metadata and response code details.
+type ChainOutcome struct {
+	Allowed             bool
+	ResponseCodeDetails string // response code details of a denial
+	Filters             [MaxRBACFilters]FilterOutcome
+}
+
+// A FilterOutcome holds the results of one filter. A result is "allowed" or
+// "denied", or empty if the filter has no rules or was not reached. A policy is
+// empty if none matched. Values that Envoy does not expose are also empty; see
+// [Outcome.ClearUnobservable].
+type FilterOutcome struct {
+	MatchedPolicy, Result      string
+	ShadowPolicy, ShadowResult string
+}
+
+// ClearUnobservable clears the values in a that Envoy does not expose. last is
+// the index of the last filter that ran. The network filter records no result
+// for its enforced rules. An HTTP filter that denies a request records its
+// results only after it has sent the response, too late for the response to
+// include them. Details still describes the denial.
+func (a *ChainOutcome) ClearUnobservable(last int, network bool) {
+	if network {
+		for i := range a.Filters {
+			a.Filters[i].MatchedPolicy, a.Filters[i].Result = "", ""
+		}
+	} else if !a.Allowed {
+		a.Filters[last] = FilterOutcome{}
+	}
+}
+
+// Decide returns authz's outcome for r. It returns an error if the decision of
+// the whole chain differs from that of its stages or, if explain is true, from
+// the decision in the chain's explanation.
+func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome, error) {
+	a := ChainOutcome{Allowed: true}
+	last := 0
+	for i, stage := range c.chain {
+		last = i
+		f := &a.Filters[i]
+		if stage.Shadow != nil {
+			d := stage.Shadow.Decide(r)
+			f.ShadowPolicy, f.ShadowResult = d.Policy, rbac.Result(d)
+		}
+		if stage.Enforced == nil {
+			continue
+		}
+		d := stage.Enforced.Decide(r)
+		if !d.Allowed {
+			a.Allowed, a.ResponseCodeDetails = false, d.Details
+			break
+		}
+		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
+	}
+	a.ClearUnobservable(last, c.isNetworkFilter)
+	v := c.chain.Decide(r)
+	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
+		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)
+	}
+	if explain {
+		if x := c.chain.Explain(r); x.Verdict.Decision != v.Decision {
+			return a, fmt.Errorf("the chain decides %+v and explains %+v", v.Decision, x.Verdict.Decision)
+		}
+	}
+	return a, nil
+}
+
+// Explain returns authz's explanation of its decision for r.
+func (c *CompiledPolicySet) Explain(r *authz.Request) authz.ChainExplanation {
+	return c.chain.Explain(r)
+}

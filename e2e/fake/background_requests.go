@@ -1,0 +1,52 @@
+package fake
+
+import (
+	"strings"
+	"time"
+)
+
+// maxBackgroundRequests limits the load that one "meanwhile" line generates.
+const maxBackgroundRequests = 20000
+
+// startBackground runs a "meanwhile" or "aside" line on a separate client,
+// while the fixture continues with the next line.
+func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
+	if x.stopBackground == nil {
+		x.stopBackground = make(chan struct{})
+	}
+	own := &fixtureRunner{t: x.t, mesh: x.mesh, fixture: x.fixture, httpClients: httpClients{}}
+	started := make(chan struct{})
+	x.backgroundRequests.Go(func() {
+		once := hasKey(r.options, "aside")
+		if once {
+			close(started)
+		}
+		for n := range maxBackgroundRequests {
+			problems, _ := own.attemptRequest(r)
+			if n == 0 && !once {
+				close(started)
+			}
+			if len(problems) > 0 {
+				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, n,
+					strings.Join(problems, "\n\t"))
+			}
+			if once || len(problems) > 0 {
+				return
+			}
+			select {
+			case <-x.stopBackground:
+				return
+			case <-time.After(2 * time.Millisecond):
+			}
+		}
+	})
+	<-started
+}
+
+// endBackground stops the background lines and waits for them.
+func (x *fixtureRunner) stopBackgroundRequests() {
+	if x.stopBackground != nil {
+		close(x.stopBackground)
+		x.backgroundRequests.Wait()
+	}
+}

@@ -1,0 +1,85 @@
+package fake
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
+
+// TestMeshOfFaults verifies that ../faults/testdata/mesh.json matches the
+// configuration that a real istiod generates from mesh.yaml in that directory.
+// The fault injection tests read the saved file, so that their test binary does
+// not need istiod, which takes minutes to link.
+func TestMeshOfFaults(t *testing.T) {
+	// Run in a separate process, because istiod permanently caches the first
+	// file logger of its process, which may belong to another test.
+	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
+	if os.Getenv(childEnvVar) == "" {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$",
+			fmt.Sprint("-update=", *update)) // re-executes this test binary
+		cmd.Env = append(os.Environ(), childEnvVar+"=1")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
+		return
+	}
+	const dir, file = "../faults/testdata/", "mesh.json"
+	read := func(name string) string {
+		text, err := os.ReadFile(dir + name)
+		testutil.NoError(t, err)
+		return string(text)
+	}
+	m := &Mesh{T: t, Pods: map[string]*Pod{}, loopbackByVirtualAddr: map[string]string{}}
+	var err error
+	m.ca, err = testmesh.NewCA()
+	testutil.NoError(t, err)
+	objects := &manifestSet{}
+	_, err = objects.parse(read("mesh.yaml"))
+	testutil.NoError(t, err)
+	m.Istiod = newIstiod(t, objects, read("meshconfig.yaml"))
+	_, resolver := startDNS(t, nil)
+	m.startWaypoint(resolver, nil)
+
+	// Write one line per resource, so that diffs are readable.
+	got := &bytes.Buffer{}
+	for i, kind := range []struct{ name, url string }{
+		{"clusters", xdsclient.TypeCluster}, {"endpoints", xdsclient.TypeEndpoint},
+		{"listeners", xdsclient.TypeListener},
+	} {
+		fmt.Fprintf(got, "%c%q: [", "{,,"[i], kind.name)
+		for j, e := range m.Waypoint.XDS().Snapshot(kind.url).Entries {
+			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{
+				TypeUrl: kind.url, Value: e.Accepted.Value,
+			})
+			testutil.NoError(t, err)
+			got.WriteString([]string{"\n", ",\n"}[min(j, 1)])
+			testutil.NoError(t, json.Compact(got, text)) // protojson's whitespace is random
+		}
+		got.WriteString("]\n")
+	}
+	got.WriteString("}\n")
+	if *update {
+		testutil.NoError(t, os.WriteFile(dir+file, got.Bytes(), 0o600))
+	}
+	want := strings.Split(read(file), "\n")
+	for i, line := range strings.Split(got.String(), "\n") {
+		if i >= len(want) || line != want[i] {
+			t.Fatalf("istiod makes something else of mesh.yaml than %s says in line %d: run this test with -update\n%s",
+				file, i+1, line)
+		}
+	}
+}

@@ -1,0 +1,425 @@
+package fake
+
+import (
+	"fmt"
+	"iter"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// A fixtureRunner executes a fixture against a mesh.
+type fixtureRunner struct {
+	t               testing.TB
+	mesh            *Mesh
+	fixture         *fixture
+	httpClients     httpClients
+	tcpSessions     map[string]*tcpSession
+	webSockets      map[string]*websocket.Conn
+	accessLogChecks []accessLogCheck
+	// unloggedIDs lists the request IDs that must be absent from the access log
+	// once the expected lines have appeared.
+	unloggedRequestIDs []string
+	// censusSeen records the lines of the fixture's census section that have
+	// been observed.
+	unsupportedConfigSeen map[string]bool
+	// backgroundLines tracks the background lines, which run until
+	// stopBackground is closed.
+	backgroundRequests sync.WaitGroup
+	stopBackground     chan struct{}
+}
+
+// An outcome is the observed result of one request.
+type requestOutcome struct {
+	values    map[string]string // by expectation key
+	requestID string            // x-request-id, or "" if there is none
+	duration  time.Duration
+}
+
+// A logCheck is an expectation about the access log. It is checked later,
+// because the log is written asynchronously.
+type accessLogCheck struct {
+	request   *fixtureRequest
+	requestID string
+	field     string
+	expectation
+}
+
+// RunFixture starts a mesh, runs the fixture at path on it, and returns the
+// mesh in its final state.
+func RunFixture(t testing.TB, path string) *Mesh {
+	t.Helper()
+	f, err := readFixture(path)
+	testutil.NoError(t, err)
+	o := Options{MeshConfig: f.meshConfig, DNSRecords: f.dnsRecords}
+	sections := f.sections
+	if len(sections) > 0 && sections[0].name == "manifests" {
+		o.Manifests, sections = sections[0].text, sections[1:]
+	}
+	m := Start(t, o)
+	x := &fixtureRunner{
+		t: t, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{}, webSockets: map[string]*websocket.Conn{},
+	}
+	x.checkUnsupportedConfig()
+	for _, s := range sections {
+		switch s.name {
+		case "apply":
+			m.Istiod.Apply(expandCertificates(s.text))
+			m.syncEnvoy()
+		case "delete":
+			m.Istiod.Delete(s.text)
+			m.syncEnvoy()
+		case "names":
+			m.dns.setRecords(parseDNSRecords(s.text))
+		case "reconnect":
+			m.Istiod.Stop()
+			m.Istiod.Serve()
+			m.syncEnvoy()
+		case "stop":
+			for _, name := range strings.Fields(s.text) {
+				p := m.Pods[name]
+				if p == nil {
+					t.Fatalf("%s: no pod %s", path, name)
+				}
+				p.stopApps()
+			}
+		case "requests":
+			for _, r := range s.requests {
+				x.runRequest(r)
+			}
+			x.checkUnsupportedConfig()
+		}
+	}
+	x.stopBackgroundRequests()
+	for _, want := range f.wantUnsupportedConfig {
+		if !x.unsupportedConfigSeen[want] && !isTestingRealEnvoy() {
+			t.Errorf("%s: the census never said %q", path, want)
+		}
+	}
+	// A stock Envoy lacks some of Istio's log format operators, and its own log
+	// has a different format.
+	if !isTestingRealEnvoy() {
+		x.checkAccessLog()
+		x.checkFailureLog()
+	}
+	if t.Failed() {
+		t.Logf("%s: %s", path, f.description)
+	}
+	return m
+}
+
+// ReplayRequests runs the request lines of the fixture at path again, on a mesh
+// that has already run that fixture. It expects the same outcomes.
+func (m *Mesh) ReplayRequests(path string) {
+	m.T.Helper()
+	f, err := readFixture(path)
+	testutil.NoError(m.T, err)
+	x := &fixtureRunner{
+		t: m.T, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
+		webSockets: map[string]*websocket.Conn{},
+	}
+	for _, s := range f.sections {
+		for _, r := range s.requests {
+			x.runRequest(r)
+		}
+	}
+	x.checkAccessLog()
+}
+
+// Do runs one request line in the fixture syntax and checks its outcome.
+func (m *Mesh) Do(t testing.TB, line string) {
+	t.Helper()
+	r, err := parseRequest(line)
+	testutil.NoError(t, err)
+	x := &fixtureRunner{
+		t: t, mesh: m, fixture: &fixture{path: "a line"}, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
+		webSockets: map[string]*websocket.Conn{},
+	}
+	x.runRequest(r)
+	for _, s := range x.tcpSessions {
+		_ = s.Close()
+	}
+}
+
+// checkCensus fails the test for every problem in the unsupported-configuration
+// report that the fixture does not expect. The problems are fields that fail
+// closed, fields that are reported without a reason, and resources that reject
+// all traffic or are held back.
+func (x *fixtureRunner) checkUnsupportedConfig() {
+	x.t.Helper()
+	if isTestingRealEnvoy() { // Envoy has no census
+		return
+	}
+	unwanted := 0
+	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.SupportReport()) {
+		i := slices.IndexFunc(x.fixture.wantUnsupportedConfig, func(want string) bool { return strings.Contains(problem, want) })
+		if i < 0 {
+			if unwanted++; unwanted <= 5 { // one error can affect many resources
+				x.t.Errorf("%s: census: %s", x.fixture.path, problem)
+			}
+			continue
+		}
+		if x.unsupportedConfigSeen == nil {
+			x.unsupportedConfigSeen = map[string]bool{}
+		}
+		x.unsupportedConfigSeen[x.fixture.wantUnsupportedConfig[i]] = true
+	}
+}
+
+func unsupportedConfigProblems(r *config.Report) (problems []string) {
+	for _, e := range r.UnsupportedFields {
+		if e.Class == xdsfields.FailClosed ||
+			e.Class == xdsfields.Reported && strings.HasPrefix(e.Reason, "this field is not supported") {
+			problems = append(problems,
+				fmt.Sprintf("%s %s: %s (%s: %s)", e.Class, e.Path, e.Reason, e.Resource, e.ExampleValue))
+		}
+	}
+	for _, b := range r.UnappliedResources {
+		if b.UsesLastGood {
+			problems = append(problems, fmt.Sprintf("held back %s: %s", b.Resource, b.Reason))
+		}
+	}
+	for _, f := range r.FailedParts {
+		problems = append(problems, fmt.Sprintf("refusal %s: %s", f.Resource, f.Reason))
+	}
+	return problems
+}
+
+var requestIDCounter atomic.Int64
+
+func (x *fixtureRunner) runRequest(r *fixtureRequest) {
+	if hasKey(r.options, "meanwhile") || hasKey(r.options, "aside") {
+		x.startBackgroundRequests(r)
+		return
+	}
+	deadline := time.Now().Add(30 * time.Second)
+	for {
+		problems, logs := x.attemptRequest(r)
+		if len(problems) == 0 {
+			x.accessLogChecks = append(x.accessLogChecks, logs...)
+			return
+		}
+		if !r.retryUntilMatch || time.Now().After(deadline) {
+			x.t.Errorf("%s:%d: %s\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, strings.Join(problems, "\n\t"))
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// outcomes returns an iterator that sends the requests of r and yields their
+// outcomes. The requests are sent sequentially while the caller keeps
+// iterating, or concurrently if r has the "together" option.
+func (x *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcome, error] {
+	timed := func() (*requestOutcome, error) {
+		start := time.Now()
+		o, err := x.sendRequest(r)
+		if err == nil {
+			o.duration = time.Since(start)
+		}
+		return o, err
+	}
+	return func(yield func(*requestOutcome, error) bool) {
+		// The first request always runs by itself, because it creates the
+		// client that the others share.
+		if !yield(timed()) {
+			return
+		}
+		if !hasKey(r.options, "together") {
+			for i := 1; i < r.repeatCount && yield(timed()); i++ {
+			}
+			return
+		}
+		outcomes, errs := make([]*requestOutcome, r.repeatCount-1), make([]error, r.repeatCount-1)
+		var all sync.WaitGroup
+		for i := range outcomes {
+			all.Go(func() { outcomes[i], errs[i] = timed() })
+		}
+		all.Wait()
+		for i := 0; i < len(outcomes) && yield(outcomes[i], errs[i]); i++ {
+		}
+	}
+}
+
+// attemptLine sends the requests of r once. It returns a message for each unmet
+// expectation, and the access log checks that remain to be done.
+func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, logs []accessLogCheck) {
+	seen := map[string]bool{}
+	for o, err := range x.sendRequests(r) {
+		if err != nil {
+			return append(problems, err.Error()), nil
+		}
+		seen[o.values["pod"]] = true
+		for _, e := range r.expectations() {
+			switch e.key {
+			case "pods", "spread":
+			case "after", "within":
+				d, err := time.ParseDuration(e.value)
+				if err != nil || (o.duration < d) == (e.key == "after") {
+					problems = append(problems,
+						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.key, e.value, err))
+				}
+			case "details":
+				logs = append(logs, accessLogCheck{r, o.requestID, "response_code_details", e})
+			case "unlogged":
+				x.unloggedRequestIDs = append(x.unloggedRequestIDs, o.requestID)
+			case "flags":
+				logs = append(logs, accessLogCheck{r, o.requestID, "response_flags", e})
+			default:
+				if field, ok := strings.CutPrefix(e.key, "log."); ok {
+					logs = append(logs, accessLogCheck{r, o.requestID, field, e})
+				} else if got := o.values[strings.ToLower(e.key)]; !e.matches(got) {
+					problems = append(problems,
+						fmt.Sprintf("%s is %q, want %q; all: %q", e.key, got, e.value, o.values))
+				}
+			}
+		}
+		if len(problems) > 0 {
+			return problems, nil
+		}
+	}
+	for _, e := range r.expectations() {
+		if e.key == "spread" && e.value != fmt.Sprint(len(seen)) {
+			problems = append(problems, fmt.Sprintf("responses came from %d pods, want %s", len(seen), e.value))
+		}
+		if e.key == "pods" {
+			want := strings.Split(e.value, ",")
+			slices.Sort(want)
+			var got []string
+			for p := range seen {
+				got = append(got, p)
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
+				problems = append(problems, fmt.Sprintf("answers came from %v, want %v", got, want))
+			}
+		}
+	}
+	return problems, logs
+}
+
+// expectations returns the expectations of r that apply to the proxy under
+// test, which is either gowaypoint or Envoy.
+func (r *fixtureRequest) expectations() []expectation {
+	if other, err := r.envoyExpectation(); isTestingRealEnvoy() && other != nil && err == nil {
+		return []expectation{*other}
+	}
+	return slices.DeleteFunc(slices.Clone(r.want), func(e expectation) bool { return e.key == "envoy" })
+}
+
+// checkFailureLog waits until the proxy's log contains the lines of the
+// fixture's log section. It ignores how long a client waited before it
+// disconnected, because that depends on the machine.
+func (x *fixtureRunner) checkFailureLog() {
+	deadline := time.Now().Add(20 * time.Second) // the log is limited to 2 lines per second
+	for _, want := range x.fixture.wantLog {
+		want = disconnectTimeRegexp.ReplaceAllString(want, "disconnected after 1s")
+		for !slices.Contains(x.mesh.failures.lines(), want) {
+			if time.Now().After(deadline) {
+				x.t.Errorf("%s: the proxy's log does not have\n%s\nbut\n%s", x.fixture.path, want,
+					strings.Join(x.mesh.failures.lines(), "\n"))
+				break
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+}
+
+var disconnectTimeRegexp = regexp.MustCompile(`disconnected after [\d.]+m?s`)
+
+// A failureLog collects the proxy's log lines about failed requests and
+// connections.
+type failureLog struct {
+	mu      sync.Mutex
+	entries []string
+}
+
+func (l *failureLog) Write(b []byte) (int, error) {
+	if line := strings.TrimSpace(string(b)); strings.Contains(line, ` failed" `) {
+		l.mu.Lock()
+		l.entries = append(l.entries, disconnectTimeRegexp.ReplaceAllString(line, "disconnected after 1s"))
+		l.mu.Unlock()
+	}
+	return len(b), nil
+}
+
+func (l *failureLog) lines() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.entries)
+}
+
+// handler returns a log handler that writes to l and omits the attributes that
+// differ from run to run.
+func (l *failureLog) handler() slog.Handler {
+	return slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if slices.Contains([]string{slog.TimeKey, slog.LevelKey, "request_id", "times"}, a.Key) {
+			return slog.Attr{}
+		}
+		return a
+	}})
+}
+
+func (e expectation) matches(got string) bool {
+	if e.isSubstring {
+		return strings.Contains(got, e.value)
+	}
+	return got == e.value || slices.Contains(strings.Split(e.value, "|"), got)
+}
+
+// checkAccessLog reads the access log until it contains all expected requests,
+// and then checks their fields.
+func (x *fixtureRunner) checkAccessLog() {
+	if len(x.accessLogChecks) == 0 {
+		return
+	}
+	deadline := time.Now().Add(30 * time.Second)
+	lines := map[string]map[string]any{}
+	log := x.mesh.accessLog
+	for {
+		more, err := log.readNewLines()
+		testutil.NoError(x.t, err)
+		for _, l := range more {
+			if id, ok := l["request_id"].(string); ok {
+				lines[id] = l
+			}
+		}
+		missing := slices.ContainsFunc(x.accessLogChecks, func(c accessLogCheck) bool { return lines[c.requestID] == nil })
+		if !missing || time.Now().After(deadline) {
+			break
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	for _, id := range x.unloggedRequestIDs {
+		if l := lines[id]; l != nil {
+			x.t.Errorf("%s: this should not be in the access log: %v", x.fixture.path, l)
+		}
+	}
+	wrong := map[*fixtureRequest]bool{}
+	for _, c := range x.accessLogChecks {
+		if wrong[c.request] { // report one mismatch per fixture line
+			continue
+		}
+		l := lines[c.requestID]
+		got := ""
+		if v := l[c.field]; v != nil {
+			got = fmt.Sprint(v)
+		}
+		if l == nil || !c.matches(got) {
+			wrong[c.request] = true
+			x.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", x.fixture.path, c.request.lineNumber, c.request.sourceText,
+				c.field, got, c.value, l)
+		}
+	}
+}

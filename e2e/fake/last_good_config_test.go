@@ -1,0 +1,114 @@
+package fake
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// badConfigManifests contains three configuration problems: an unsupported
+// option that affects no decision for echo-v1, an invalid regular expression
+// for echo-v2, and a missing secret for echo.
+const badConfigManifests = `
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: via}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]
+  configPatches:
+  - applyTo: NETWORK_FILTER
+    match: {context: SIDECAR_INBOUND, listener: {filterChain: {name: "inbound-vip|80|http|echo-v1.default.svc.cluster.local", filter: {name: envoy.filters.network.http_connection_manager}}}}
+    patch:
+      operation: MERGE
+      value:
+        typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager, via: new}
+---
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: regex}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]
+  configPatches:
+  - applyTo: HTTP_ROUTE
+    match: {context: SIDECAR_INBOUND, routeConfiguration: {name: "inbound-vip|80|http|echo-v2.default.svc.cluster.local"}}
+    patch: {operation: MERGE, value: {match: {safe_regex: {regex: "/(("}}}}
+---
+apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: {name: secret}
+spec:
+  host: echo.default.svc.cluster.local
+  trafficPolicy: {tls: {mode: SIMPLE, sni: a.example, subjectAltNames: [a.example], caCertificates: /no/such/ca.pem}}
+`
+
+// TestBadConfigCausesNoOutage pushes an unsupported option, an invalid regular
+// expression and a missing secret, each to one of three services, under a load
+// of 500 requests per second. It verifies that no request fails and that a
+// metric lists the unapplied resources until the bad configuration is removed.
+func TestBadConfigCausesNoOutage(t *testing.T) {
+	m := Start(t, Options{})
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	var requests, failed atomic.Int64
+	for _, addr := range []string{"10.96.0.10:80", "10.96.0.11:80", "10.96.0.12:80"} {
+		for range 5 {
+			c := m.newKeepAliveClient("sleep", addr, false)
+			wg.Go(func() {
+				// 15 clients make 500 requests per second.
+				tick := time.NewTicker(30 * time.Millisecond)
+				defer tick.Stop()
+				for ctx.Err() == nil {
+					if status, err := c.get("/"); status != 200 {
+						failed.Add(1)
+						t.Errorf("%s: %d, %v", addr, status, err)
+					}
+					requests.Add(1)
+					<-tick.C
+				}
+			})
+		}
+	}
+	behind := func() (lines []string) {
+		var b strings.Builder
+		testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&b))
+		for line := range strings.Lines(b.String()) {
+			if strings.HasPrefix(line, "waypoint_config_behind_seconds{") {
+				lines = append(lines, line)
+			}
+		}
+		return lines
+	}
+	time.Sleep(300 * time.Millisecond)
+	m.Istiod.Apply(badConfigManifests)
+	Eventually(t, "the metric names what is not in force", func() error {
+		all := strings.Join(behind(), "")
+		for _, service := range []string{"|echo.default", "|echo-v2.default"} {
+			if !strings.Contains(all, service) || strings.Contains(all, `serves="nobody"`) {
+				return fmt.Errorf("it has %s", all)
+			}
+		}
+		return nil
+	})
+	time.Sleep(time.Second)
+	m.Istiod.Delete(badConfigManifests)
+	Eventually(t, "the mistakes are taken back", func() error {
+		if left := behind(); len(left) > 0 {
+			return fmt.Errorf("it has %s", left)
+		}
+		return nil
+	})
+	for requests.Load() < 500 && t.Context().Err() == nil { // a busy machine needs longer
+		time.Sleep(10 * time.Millisecond)
+	}
+	stop()
+	wg.Wait()
+	if failed.Load() > 0 {
+		t.Errorf("%d of %d requests failed", failed.Load(), requests.Load())
+	}
+}

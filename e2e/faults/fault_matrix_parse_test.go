@@ -1,0 +1,105 @@
+package faults
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A matrixRow is one row of the fault matrix in cells.md.
+type faultCase struct {
+	peer, stage, fault     string
+	wantResult             string // the result that the client must see
+	minElapsed, maxElapsed time.Duration
+}
+
+func (c faultCase) String() string { return c.peer + ", " + c.stage + ", " + c.fault }
+
+// immediateLimit is the longest delay that counts as immediate. It is shorter
+// than any of the waypoint's timeouts.
+const maxImmediateDelay = 1500 * time.Millisecond
+
+// readMatrix parses cells.md and returns the rows to test. It fails the test
+// unless every combination of party, stage and fault appears exactly once,
+// either as a row to test or in the table of omitted cases.
+func readFaultMatrix(t *testing.T) (cells []faultCase) {
+	t.Helper()
+	text, err := os.ReadFile("cells.md")
+	testutil.NoError(t, err)
+	rowCounts := map[string]int{}
+	for line := range strings.Lines(string(text)) {
+		row := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
+		for i := range row {
+			row[i] = strings.TrimSpace(row[i])
+		}
+		switch {
+		case len(row) < 4 || strings.HasPrefix(row[0], "--") || row[0] == "Party":
+		case len(row) == 4 && row[3] != "": // an omitted case with its reason
+			for f := range strings.SplitSeq(row[2], ", ") {
+				rowCounts[row[0]+": "+row[1]+": "+f]++
+			}
+		case len(row) == 5:
+			c := faultCase{peer: row[0], stage: row[1], fault: row[2], wantResult: row[3]}
+			c.minElapsed, c.maxElapsed, err = parseElapsedRange(row[4])
+			if err != nil {
+				t.Errorf("cells.md: %s: %v", c, err)
+			}
+			if faultyPeers[c.peer].scenarios[c.stage] == nil {
+				t.Errorf("cells.md: %s: nobody tries that", c)
+			}
+			cells = append(cells, c)
+			rowCounts[c.peer+": "+c.stage+": "+c.fault]++
+		default:
+			t.Errorf("cells.md: %d columns in %s", len(row), line)
+		}
+	}
+	for partyName, all := range faultyPeers {
+		for place := range all.scenarios {
+			for _, fault := range allFaults {
+				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
+					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",
+						rowCounts[key], key)
+				}
+			}
+		}
+	}
+	return cells
+}
+
+// parseElapsedRange converts a time specification such as "immediately", "after
+// 2 s" or "after 2 to 6 s" into a range that includes some tolerance.
+func parseElapsedRange(text string) (from, to time.Duration, err error) {
+	if text == "immediately" {
+		return 0, maxImmediateDelay, nil
+	}
+	words := strings.Fields(text)
+	if len(words) < 3 || words[0] != "after" || words[len(words)-1] != "s" {
+		return 0, 0, fmt.Errorf("when is %q?", text)
+	}
+	var seconds []float64
+	for _, w := range slices.DeleteFunc(words[1:len(words)-1], func(w string) bool { return w == "to" }) {
+		n, err := strconv.ParseFloat(w, 64)
+		if err != nil {
+			return 0, 0, err
+		}
+		seconds = append(seconds, n)
+	}
+	in := func(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
+	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxImmediateDelay, nil
+}
+
+// check returns an error if o does not match the row. The busy argument is the
+// delay that machine load may have added.
+func (c faultCase) checkOutcome(o clientOutcome, busy time.Duration) error {
+	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+busy {
+		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,
+			o.elapsed.Round(time.Millisecond), c.wantResult, c.minElapsed, c.maxElapsed)
+	}
+	return nil
+}

@@ -1,0 +1,103 @@
+package faults
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// TestFaultMatrix verifies every row of cells.md. Each party gets a separate
+// waypoint, which also serves continuous requests to a neighbor service that
+// the faults must not affect. Afterward, the waypoint must not hold more
+// resources than before.
+func TestFaultMatrix(t *testing.T) {
+	cells := readFaultMatrix(t)
+	machineLoad.start(t)
+	t.Logf("%d cells", len(cells))
+	for partyName, p := range faultyPeers {
+		t.Run(partyName, func(t *testing.T) {
+			t.Parallel()
+			p.pods = append(p.pods, "neighbour")
+			s := startFaultTestMesh(t, p.meshOptions)
+			testutil.NoError(t, s.warmUp())
+			before := s.idleResourceUsage(t)
+			stop := s.startNeighborTraffic()
+			t.Cleanup(func() { // runs after all rows have finished
+				stop(t)
+				s.checkNoLeaks(t, before)
+			})
+			for place, f := range p.scenarios {
+				t.Run(place, func(t *testing.T) {
+					if !p.sequential {
+						t.Parallel()
+					}
+					for _, c := range cells {
+						if c.peer == partyName && c.stage == place {
+							t.Run(c.fault, func(t *testing.T) { c.run(t, s, f) })
+						}
+					}
+				})
+			}
+		})
+	}
+}
+
+func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
+	t.Helper()
+	began := time.Now()
+	o := f(t, s, c.fault)
+	t.Logf("%s: a client gets %s after %.1f s", c, o.result, o.elapsed.Seconds())
+	if err := c.checkOutcome(o, machineLoad.maxDelaySince(began)); err != nil {
+		t.Errorf("%s: %v", c, err)
+	}
+}
+
+// startNeighborTraffic sends requests to an unaffected service, on the same
+// connection as the clients that see faults, until the returned function is
+// called. That function fails the test if any request failed or was slow.
+func (s *faultTestMesh) startNeighborTraffic() func(t *testing.T) {
+	quit := make(chan struct{})
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	var failures []string
+	requests, slowest, first := 0, time.Duration(0), time.Now()
+	for _, keep := range []bool{true, false} { // one reused tunnel, then one per request
+		client := s.clientPool.HTTP(serviceVIP("neighbour"), keep)
+		wg.Go(func() {
+			for {
+				began := time.Now()
+				result := classifyResponse(client.Get("http://neighbour/")) //nolint:bodyclose // classifyResponse closes the body
+				took := time.Since(began)
+				mu.Lock()
+				requests++
+				slowest = max(slowest, took)
+				if result != "200" {
+					failures = append(failures, fmt.Sprintf("%s at %s", result, began.Format("15:04:05.000")))
+				}
+				mu.Unlock()
+				select {
+				case <-quit:
+					client.CloseIdleConnections()
+					return
+				case <-time.After(100 * time.Millisecond):
+				}
+			}
+		})
+	}
+	return func(t *testing.T) {
+		t.Helper()
+		close(quit)
+		wg.Wait()
+		t.Logf("neighbours made %d requests; the slowest took %s", requests, slowest.Round(time.Millisecond))
+		if len(failures) > 0 || requests == 0 {
+			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
+				failures[:min(len(failures), 5)])
+		}
+		if busy := machineLoad.maxDelaySince(first); slowest > maxImmediateDelay+busy {
+			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package faults
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// resourceUsage is a snapshot of the resources that a waypoint process holds.
+type resourceUsage struct {
+	goroutines, fileDescriptors int
+	memoryBytes                 int64          // heap and stack bytes in use
+	goroutinesByStack           map[string]int // goroutine count by stack trace
+}
+
+// maxMemoryGrowth is the number of bytes by which a waypoint's memory may grow
+// during a test. It allows for pooled buffers and for the metrics of new
+// response codes.
+const maxMemoryGrowth = 1 << 20
+
+var goroutineStackPattern = regexp.MustCompile(`(?m)^(\d+) @.*\n((?:#.*\n)+)`)
+
+func (s *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
+	fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", s.proxy.PID()))
+	if err != nil {
+		return h, err
+	}
+	h.fileDescriptors, h.goroutinesByStack = len(fds), map[string]int{}
+	for range 2 { // pooled objects survive one collection
+		if h.memoryBytes, err = s.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
+			return h, err
+		}
+	}
+	text, err := s.proxy.(proxyproc.Profiler).Profile("goroutine?debug=1", 0)
+	if err != nil {
+		return h, err
+	}
+	for _, m := range goroutineStackPattern.FindAllStringSubmatch(string(text), -1) {
+		n, err := strconv.Atoi(m[1])
+		if err != nil {
+			return h, err
+		}
+		h.goroutines += n
+		h.goroutinesByStack[m[2]] += n
+	}
+	return h, nil
+}
+
+// warmUp takes a first measurement so that the waypoint allocates the
+// long-lived resources that measuring needs, such as connections to its other
+// ports.
+func (s *faultTestMesh) warmUp() error {
+	_, err := s.measureResourceUsage()
+	return err
+}
+
+// idleUsage returns the resource usage of the waypoint when it is idle and has
+// one connection to each pod.
+func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
+	t.Helper()
+	s.clientPool.Close()
+	for _, name := range slices.Sorted(maps.Keys(s.podRelays)) {
+		s.podRelays[name].closeConns()
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.podRelays)) {
+		if podSpecs[name].run == nil && name != "tokens" { // its JWKS may not have been fetched yet
+			testutil.NoError(t, waitForService(s.clientPool, name))
+		}
+		if name == "session" {
+			testutil.NoError(t, s.waitForTCPSession())
+		}
+	}
+	time.Sleep(2500 * time.Millisecond) // idle tunnels release goroutines within 2 s
+	h, err := s.measureResourceUsage()
+	testutil.NoError(t, err)
+	return h
+}
+
+// checkNoLeaks fails the test if the waypoint keeps holding more resources than
+// in before. Until its upstream connections are dropped, the waypoint may have
+// one extra connection to each pod.
+func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
+	t.Helper()
+	s.clientPool.Close()
+	var now resourceUsage
+	for began := time.Now(); ; time.Sleep(500 * time.Millisecond) {
+		var err error
+		now, err = s.measureResourceUsage()
+		testutil.NoError(t, err)
+		if now.fileDescriptors <= baseline.fileDescriptors+len(s.podRelays) {
+			break
+		}
+		if time.Since(began) > 3*recoveryTimeout {
+			t.Errorf("%d descriptors are left of %d before", now.fileDescriptors, baseline.fileDescriptors)
+			break
+		}
+	}
+	for range 3 { // retry to ignore briefly in-flight work
+		if now = s.idleResourceUsage(t); now.goroutines <= baseline.goroutines && now.fileDescriptors <= baseline.fileDescriptors &&
+			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowth {
+			break
+		}
+	}
+	t.Logf("before: %d goroutines, %d descriptors, %d KiB; after: %d, %d, %d", baseline.goroutines, baseline.fileDescriptors,
+		baseline.memoryBytes>>10,
+		now.goroutines, now.fileDescriptors, now.memoryBytes>>10)
+	if now.goroutines > baseline.goroutines {
+		var more []string
+		for _, where := range slices.Sorted(maps.Keys(now.goroutinesByStack)) {
+			if n := now.goroutinesByStack[where] - baseline.goroutinesByStack[where]; n > 0 {
+				more = append(more, fmt.Sprintf("%d more:\n%s", n, where))
+			}
+		}
+		t.Errorf("%d goroutines are left of %d before:\n%s", now.goroutines, baseline.goroutines,
+			strings.Join(more, "\n"))
+	}
+	if now.fileDescriptors > baseline.fileDescriptors {
+		t.Errorf("%d descriptors are left of %d before", now.fileDescriptors, baseline.fileDescriptors)
+	}
+	if now.memoryBytes > baseline.memoryBytes+maxMemoryGrowth {
+		t.Errorf("%d KiB are in use, %d were before", now.memoryBytes>>10, baseline.memoryBytes>>10)
+	}
+}

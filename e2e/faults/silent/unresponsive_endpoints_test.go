@@ -1,0 +1,238 @@
+//go:build envoy
+
+package silent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// These environment variables select the role of the test binary when it runs
+// itself.
+const (
+	podModeEnv     = "SILENT_POD"    // if set, run as a pod
+	inNamespaceEnv = "SILENT_INSIDE" // if set, already in the network namespace
+)
+
+func TestMain(m *testing.M) {
+	var err error
+	switch {
+	case os.Getenv(podModeEnv) != "":
+		err = servePod()
+	case os.Getenv(inNamespaceEnv) != "":
+		if err = errors.Join(netns.SetLinkUp("lo"), demoteLocalRoutingRule()); err == nil {
+			sidebyside.Main(m)
+		}
+	default:
+		err = runInNamespace()
+	}
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		os.Exit(exit.ExitCode())
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// runInNamespace obtains the proxy binaries, which may require a download, and
+// then reruns the tests in a new network namespace.
+func runInNamespace() error {
+	if os.Geteuid() != 0 {
+		const reason = "NOT RUN: making a network namespace needs root"
+		if os.Getenv("CI") == "true" {
+			return errors.New(reason)
+		}
+		fmt.Fprintln(os.Stderr, reason)
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	defer cancel()
+	dir, err := os.MkdirTemp("", "waypoint-binary-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	waypoint, err := proxyproc.WaypointBinary(ctx, dir)
+	if err != nil {
+		return err
+	}
+	theirs, err := envoy.Binary(ctx)
+	if err != nil {
+		return err
+	}
+	// The kernel sends the death signal when the thread that started the child
+	// exits.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	cmd := exec.Command(os.Args[0], os.Args[1:]...)
+	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	return cmd.Run()
+}
+
+type jsonObject = map[string]any
+
+// TestUnresponsiveEndpointsAreAvoided makes one or two of four endpoints
+// unresponsive while clients send 200 requests per second. It verifies that,
+// after the first three seconds, fewer than 0.5% of the requests through
+// gowaypoint are slow, and fewer than through Envoy. When the endpoints
+// recover, gowaypoint must use them again.
+func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
+	lab := sidebyside.Start(t, sidebyside.Options{
+		AllowedMethod: http.MethodGet, EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.NetworkPrefix) },
+		ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) { serveOK(c) },
+	})
+	pods := map[*sidebyside.Side][]*podProcess{}
+	lab.ForEachSide(func(s *sidebyside.Side) {
+		for _, host := range extraPodAddrSuffixes {
+			pods[s] = append(pods[s], startPod(t, s, s.NetworkPrefix+host))
+		}
+	})
+	type podFault struct{ begin, end func(*podProcess) error }
+	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).restorePackets},
+		podFault{(*podProcess).freeze, (*podProcess).thaw}
+	for _, tt := range []struct {
+		name string
+		pods []podFault
+	}{
+		{"a dead node", []podFault{dead}},
+		{"a stopped process and a dead node", []podFault{stopped, dead}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var mu sync.Mutex
+			slow := map[*sidebyside.Side]float64{}
+			lab.ForEachSideParallel(func(s *sidebyside.Side) {
+				l := newOpenLoopClients(s)
+				l.run(time.Second) // warm up the connections
+				for i, fault := range tt.pods {
+					testutil.NoError(t, fault.begin(pods[s][i]))
+				}
+				first := l.run(3 * time.Second)
+				slowFraction := l.run(6 * time.Second)
+				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
+				if s == lab.Waypoint {
+					if got := countUnresponsiveEndpoints(t, s); got != len(tt.pods) {
+						t.Errorf("/clusters shows %d endpoints without an answer, want %d", got, len(tt.pods))
+					}
+				}
+				for i, fault := range tt.pods {
+					testutil.NoError(t, fault.end(pods[s][i]))
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				slow[s] = slowFraction
+			})
+			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
+				t.Errorf("%.2f %% of our requests are slow, %.2f %% of Envoy's", 100*ours, 100*theirs)
+			}
+			for end := time.Now().Add(20 * time.Second); countUnresponsiveEndpoints(t,
+				lab.Waypoint) > 0; time.Sleep(100 * time.Millisecond) {
+				if time.Now().After(end) {
+					t.Fatal("endpoints that answer again are still avoided")
+				}
+				newOpenLoopClients(lab.Waypoint).run(100 * time.Millisecond)
+			}
+		})
+	}
+}
+
+// extraPodSuffixes holds the address suffixes of the pods that the test adds to
+// the one in the default configuration.
+var extraPodAddrSuffixes = []string{".4", ".5", ".6"}
+
+func addEndpoints(r *testmesh.Resources, network string) {
+	locality := r.Endpoints[0]["endpoints"].([]any)[0].(jsonObject)
+	first := locality["lb_endpoints"].([]any)[0]
+	text, err := json.Marshal(first)
+	if err != nil {
+		panic(err) // the value was decoded from JSON
+	}
+	for _, host := range extraPodAddrSuffixes {
+		var o jsonObject
+		if err := json.Unmarshal([]byte(strings.ReplaceAll(string(text), network+".2", network+host)), &o); err != nil {
+			panic(err)
+		}
+		locality["lb_endpoints"] = append(locality["lb_endpoints"].([]any), o)
+	}
+}
+
+// countUnresponsive returns the number of endpoints that the waypoint's
+// /clusters endpoint flags as unresponsive.
+func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.Side) int {
+	t.Helper()
+	text, err := s.Proxy.(interface {
+		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
+	}).AdminRequest(t.Context(), http.MethodGet, "/clusters")
+	testutil.NoError(t, err)
+	return strings.Count(string(text), "health_flags::/failed_active_hc/active_hc_timeout")
+}
+
+// openLoopClients is a set of clients that send requests without waiting for
+// earlier responses. Each client has a separate HBONE connection, so that
+// tunnels with stalled requests do not exhaust a connection's stream limit.
+type openLoopClients [8]*http.Client
+
+func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
+	l := &openLoopClients{}
+	for i := range l {
+		c := s.Client().HTTP(sidebyside.ServiceAuthority, false)
+		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
+		l[i] = c
+	}
+	return l
+}
+
+// run sends 200 requests per second for the given duration. It returns the
+// fraction that failed or took more than a second.
+func (l *openLoopClients) run(duration time.Duration) float64 {
+	const every = 5 * time.Millisecond
+	n := int(duration / every)
+	took := make([]time.Duration, n)
+	var wg sync.WaitGroup
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for i := range n {
+		<-tick.C
+		wg.Go(func() {
+			start := time.Now()
+			took[i] = time.Hour
+			r, err := l[i%len(l)].Get("http://helloworld:8080/") // the client has a timeout
+			if err != nil {
+				return
+			}
+			defer func() { _ = r.Body.Close() }()
+			if _, err := io.Copy(io.Discard, r.Body); err == nil && r.StatusCode == http.StatusOK {
+				took[i] = time.Since(start)
+			}
+		})
+	}
+	wg.Wait()
+	slices.Sort(took)
+	slow, _ := slices.BinarySearch(took, time.Second)
+	return float64(n-slow) / float64(n)
+}

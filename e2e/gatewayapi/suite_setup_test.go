@@ -1,0 +1,113 @@
+//go:build lab
+
+package gatewayapi
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/gateway-api/conformance"
+	"sigs.k8s.io/gateway-api/conformance/utils/suite"
+	"sigs.k8s.io/gateway-api/pkg/features"
+
+	"github.com/gowaypoint/gowaypoint/e2e/lab"
+)
+
+// supportedFeatures returns the features that Istio claims for ambient mode,
+// without gateway support. These are all features except SupportGateway and
+// consumer routes.
+func supportedFeatures() []features.FeatureName {
+	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway,
+		features.SupportMeshConsumerRoute).UnsortedList()
+}
+
+// backendManifests returns the manifests of two backend namespaces and their
+// Deployments. The suite waits for these namespaces, although only its gateway
+// manifests define them.
+func backendManifests(t *testing.T) string {
+	text, err := fs.ReadFile(conformance.Manifests, "base/manifests.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var chosen []string
+	for part := range strings.SplitSeq(string(text), "\n---\n") {
+		for _, name := range []string{suite.AppBackendNamespace, suite.WebBackendNamespace} {
+			if strings.Contains(part, "kind: Namespace\n") && strings.Contains(part, "  name: "+name+"\n") ||
+				strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") &&
+					!strings.Contains(part, "volumes:") {
+				chosen = append(chosen, part)
+			}
+		}
+	}
+	return strings.Join(chosen, "\n---\n")
+}
+
+// installWaypoint creates the waypoint of the suite's namespace with the
+// commands that a user would run, and waits until it is in use. An annotation
+// selects image as the proxy image.
+func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
+	for _, line := range []string{
+		"istioctl waypoint apply --namespace %[1]s --name %[2]s --for all",
+		"kubectl annotate --namespace %[1]s gateway %[2]s sidecar.istio.io/proxyImage=%[3]s",
+		"kubectl label namespace %[1]s istio.io/use-waypoint=%[2]s",
+		"kubectl wait --namespace %[1]s gateway/%[2]s --for=condition=Programmed --timeout=90s",
+		"kubectl rollout status --namespace %[1]s deployment/%[2]s --timeout=90s",
+		"kubectl wait --namespace %[1]s service/echo --for=condition=istio.io/WaypointBound --timeout=30s",
+	} {
+		line = fmt.Sprintf(line, suite.MeshNamespace, waypointName, image)
+		out, err := l.Shell(ctx, line)
+		t.Logf("%s\n%s", line, out)
+		if err != nil {
+			logDiagnostics(ctx, t, l)
+			t.Fatal(err)
+		}
+	}
+}
+
+// checkTrafficUsedWaypoint verifies that the echo pods received traffic only
+// from the waypoint. Most tests would also pass without a waypoint.
+func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
+	pods, err := l.WaitForReadyPods(ctx, suite.MeshNamespace, "app=echo", 2, time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []string
+	for _, pod := range pods {
+		peers, err := l.PeerIdentities(pod.Status.PodIP)
+		if err != nil {
+			t.Error(err)
+		}
+		all = append(all, peers...)
+	}
+	if want := lab.SPIFFE(suite.MeshNamespace, waypointName); !slices.Equal(slices.Compact(all), []string{want}) {
+		t.Errorf("the pods saw %q as their peers, want the waypoint alone", all)
+	}
+}
+
+// logDiagnostics logs the output of istiod and of the pods in the suite's
+// namespace, including the waypoint.
+func logDiagnostics(ctx context.Context, t *testing.T, l *lab.Lab) {
+	t.Logf("istiod:\n%s", l.IstiodLog())
+	pods, err := l.Kube.CoreV1().Pods(suite.MeshNamespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	for _, pod := range pods.Items {
+		if pod.Labels["app"] == "echo" { // the suite hides its client's output
+			out, err := l.Exec(ctx, pod.Namespace, pod.Name, "client", "http://echo/")
+			t.Logf("client http://echo/ in pod %s: %v\n%s", pod.Name, err, out)
+		}
+		log, err := l.PodLog(pod.Namespace, pod.Name)
+		if len(log) > 20000 {
+			log = "…" + log[len(log)-20000:]
+		}
+		t.Logf("pod %s, %s %s, %v:\n%s", pod.Name, pod.Status.Phase, pod.Status.Message, err, log)
+	}
+}

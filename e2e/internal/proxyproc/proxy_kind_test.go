@@ -1,0 +1,197 @@
+//go:build envoy
+
+package proxyproc_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// TestEnvoyResponses verifies the behavior that every subject must share for a
+// comparison to be valid. Allowed requests get status 200, denied requests get
+// Envoy's 403 response, and large bodies arrive complete. The policy must also
+// work for HTTP/2 and plain TCP.
+func TestEnvoyResponses(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
+
+func TestNetHTTPResponses(t *testing.T) {
+	root, err := proxyproc.ModuleRoot(t.Context())
+	testutil.NoError(t, err)
+	binary := filepath.Join(t.TempDir(), "nethttp")
+	testutil.NoError(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
+	checkAllProtocols(t, proxyproc.NetHTTP(binary))
+}
+
+func TestWaypointResponses(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	checkAllProtocols(t, proxyproc.Waypoint(binary))
+}
+
+func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
+	for name, policy := range map[string]testmesh.Policy{
+		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {Count: 100, MatchPrincipal: true},
+	} {
+		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
+	}
+	t.Run("uploads", func(t *testing.T) {
+		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
+		target := p.target(p.client)
+		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"), target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
+		p.checkBackendRequests(3)
+	})
+	t.Run("http2", func(t *testing.T) {
+		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.HTTP2})
+		target := p.target(p.client)
+		get := target.HTTP2Get("/", backend.DefaultBodyLength)
+		p.sendHTTP2(target, get, target.NewDeniedHTTP2Request("POST", "/"), get)
+		p.sendHTTP1(target, target.NewGetRequest("/", backend.DefaultBodyLength)) // the client may also use HTTP/1.1
+		p.checkBackendRequests(3)
+	})
+	t.Run("grpc", func(t *testing.T) {
+		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"}})
+		target := p.target(p.client)
+		call := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+		p.sendHTTP2(target, call, target.NewDeniedHTTP2Request("GET", "/"), call)
+		p.checkBackendRequests(2)
+	})
+	t.Run("tcp", func(t *testing.T) {
+		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true}})
+		p.runInTunnel(p.target(p.client), func(tunnel *load.Tunnel) error {
+			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
+		})
+		c, err := load.Dial(context.Background(), p.target(p.deniedClient))
+		testutil.NoError(t, err)
+		defer c.Close()
+		// Some proxies evaluate the policy before they accept the tunnel, and
+		// others when the first bytes arrive.
+		if tunnel, err := c.OpenTunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
+			t.Error("a stranger was served")
+		}
+		p.checkBackendRequests(2)
+	})
+}
+
+func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.Policy) {
+	p := startProxy(t, s, testmesh.Config{Policy: policy})
+	target := p.target(p.client)
+	get := target.NewGetRequest("/", backend.DefaultBodyLength)
+	p.sendHTTP1(target, get, get, target.NewDeniedPostRequest("/"), target.NewGetRequest("/bytes/3000000", 3_000_000), get)
+	if policy.MatchPrincipal {
+		denied := target.NewDeniedPostRequest("/")
+		denied.Raw = get.Raw
+		p.sendHTTP1(p.target(p.deniedClient), denied)
+	}
+	p.checkBackendRequests(4)
+}
+
+// A testProxy is a running proxy together with its backend and the identities
+// of its peers.
+type testProxy struct {
+	t                              *testing.T
+	config                         testmesh.Config
+	backend                        *backend.Server
+	client, deniedClient, waypoint *testmesh.Identity
+}
+
+func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *testProxy {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	t.Cleanup(cancel)
+	ca, err := testmesh.NewCA()
+	testutil.NoError(t, err)
+	issue := func(account string) *testmesh.Identity {
+		id, err := ca.Issue("default", account)
+		testutil.NoError(t, err)
+		return id
+	}
+	config.ListenIP, config.VIP, config.PodIP = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"),
+		netip.MustParseAddr("127.9.0.2")
+	p := &testProxy{
+		t: t, config: config, client: issue("client"), deniedClient: issue("stranger"), waypoint: issue("waypoint"),
+	}
+	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080",
+		issue("helloworld").TLSConfig(p.waypoint.SPIFFE))
+	testutil.NoError(t, err)
+	t.Cleanup(p.backend.Close)
+	running, err := s.Start(ctx, proxyproc.ProxySetup{
+		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
+	})
+	testutil.NoError(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(running.Log())
+		}
+		if err := running.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return p
+}
+
+func (p *testProxy) target(id *testmesh.Identity) load.Target {
+	return load.Target{
+		Addr: p.config.HBONEAddress(), TLS: id.TLSConfig(p.waypoint.SPIFFE), Authority: p.config.Authority(),
+		Host:      "helloworld:8080",
+		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
+	}
+}
+
+func (p *testProxy) runInTunnel(target load.Target, do func(*load.Tunnel) error) {
+	p.t.Helper()
+	c, err := load.Dial(context.Background(), target)
+	testutil.NoError(p.t, err)
+	defer c.Close()
+	tunnel, err := c.OpenTunnel()
+	testutil.NoError(p.t, err)
+	if err := do(tunnel); err != nil {
+		p.t.Error(err)
+	}
+}
+
+func (p *testProxy) sendHTTP1(target load.Target, requests ...*load.Request) {
+	p.t.Helper()
+	p.runInTunnel(target, func(tunnel *load.Tunnel) error {
+		for _, r := range requests {
+			if err := tunnel.Do(r); err != nil {
+				return fmt.Errorf("%.100q: %w", r.Raw, err)
+			}
+		}
+		return tunnel.Close()
+	})
+}
+
+func (p *testProxy) sendHTTP2(target load.Target, messages ...*load.HTTP2Request) {
+	p.t.Helper()
+	p.runInTunnel(target, func(tunnel *load.Tunnel) error {
+		c := tunnel.StartHTTP2()
+		for _, m := range messages {
+			if err := c.Do(m); err != nil {
+				return err
+			}
+		}
+		return c.Close()
+	})
+}
+
+// checkBackendRequests verifies that the backend received exactly want requests
+// and that none was unexpected.
+func (p *testProxy) checkBackendRequests(want int64) {
+	p.t.Helper()
+	if err := p.backend.Err(); err != nil {
+		p.t.Error(err)
+	}
+	if got := p.backend.Requests(); got != want {
+		p.t.Errorf("%d requests reached the backend, want %d", got, want)
+	}
+}

@@ -1,0 +1,121 @@
+package proxyproc
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// clockTick is the unit of CPU times in /proc. It is determined by USER_HZ,
+// which is 100 on every Linux platform that Go supports.
+const clockTick = 10 * time.Millisecond
+
+// CPUTime returns the user and system CPU time that process pid has used. The
+// kernel reports it in steps of 10 ms.
+func CPUTime(pid int) (time.Duration, error) {
+	return sumProcStatTimes(pid, 13) // utime and stime, fields 14 and 15
+}
+
+// CPUTimeWithChildren is like [CPUTime], but includes child processes that have
+// exited and been waited for.
+func CPUTimeWithChildren(pid int) (time.Duration, error) {
+	return sumProcStatTimes(pid, 15) // also cutime and cstime
+}
+
+// sumStatTimes returns the sum of the time fields in /proc/<pid>/stat from
+// utime up to, but not including, the index to. Indexes count from the first
+// field after the command name.
+func sumProcStatTimes(pid, endIndex int) (time.Duration, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return 0, err
+	}
+	// The second field is the command name, which may contain any character,
+	// including parentheses. Count fields from its closing parenthesis.
+	i := bytes.LastIndexByte(text, ')')
+	fields := strings.Fields(string(text[i+1:]))
+	if i < 0 || len(fields) < endIndex {
+		return 0, fmt.Errorf("/proc/%d/stat: %q", pid, text)
+	}
+	sum := time.Duration(0)
+	for _, f := range fields[11:endIndex] {
+		n, err := strconv.ParseInt(f, 10, 64)
+		if err != nil {
+			return 0, fmt.Errorf("/proc/%d/stat: %w", pid, err)
+		}
+		sum += time.Duration(n) * clockTick
+	}
+	return sum, nil
+}
+
+// BusyTime returns the total time that cpus have spent running any process. If
+// cpus is empty, it covers all CPUs.
+func CPUBusyTime(cpus []int) (time.Duration, error) {
+	text, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return 0, err
+	}
+	wanted := map[string]bool{}
+	for _, c := range cpus {
+		wanted["cpu"+strconv.Itoa(c)] = true
+	}
+	if len(cpus) == 0 {
+		wanted["cpu"] = true
+	}
+	sum := int64(0)
+	for line := range strings.Lines(string(text)) {
+		f := strings.Fields(line)
+		if len(f) < 9 || !wanted[f[0]] {
+			continue
+		}
+		// Sum user, nice, system, irq, softirq and steal, but not idle or
+		// iowait. Guest time is included in user.
+		for _, i := range []int{1, 2, 3, 6, 7, 8} {
+			n, err := strconv.ParseInt(f[i], 10, 64)
+			if err != nil {
+				return 0, fmt.Errorf("/proc/stat: %w", err)
+			}
+			sum += n
+		}
+	}
+	return time.Duration(sum) * clockTick, nil
+}
+
+// Memory is the memory usage of a process, in bytes.
+type Memory struct {
+	Resident  int64 `json:"resident"`  // VmRSS, including pages of the binary
+	Anonymous int64 `json:"anonymous"` // RssAnon: heap and stacks
+	Peak      int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
+}
+
+// MemoryOf returns the current memory usage of process pid.
+func MemoryOf(pid int) (Memory, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return Memory{}, err
+	}
+	var m Memory
+	for name, p := range map[string]*int64{"VmRSS": &m.Resident, "RssAnon": &m.Anonymous, "VmHWM": &m.Peak} {
+		_, rest, ok := strings.Cut(string(text), "\n"+name+":")
+		f := strings.Fields(rest)
+		if !ok || len(f) < 2 || f[1] != "kB" {
+			return Memory{}, fmt.Errorf("/proc/%d/status has no %s", pid, name)
+		}
+		n, err := strconv.ParseInt(f[0], 10, 64)
+		if err != nil {
+			return Memory{}, fmt.Errorf("/proc/%d/status: %s: %w", pid, name, err)
+		}
+		*p = n << 10
+	}
+	return m, nil
+}
+
+// ResetPeakMemory resets [Memory.Peak] of process pid to its current resident
+// size.
+func ResetPeakMemory(pid int) error {
+	// 5 resets VmHWM; see proc(5).
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
+}

@@ -1,0 +1,293 @@
+package testmesh
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+)
+
+// Services is the configuration of a waypoint that serves many services with
+// one HTTP port each. Every service gets the resources that istiod sends for a
+// single service: a filter chain, a range in the filter chain matcher, a
+// cluster, its endpoints, and a workload for the pod. A test in e2e/fake
+// compares the result with the output of a real istiod.
+type ManyServicesConfig struct {
+	Config
+	// Count is the number of services, at most [MaxServices].
+	Count int
+	// PodAddr returns the address of a service's only pod.
+	PodAddr func(service int) netip.Addr
+	// StockEnvoy omits the extensions that a stock Envoy does not support; see
+	// [EnvoyBootstrap].
+	StockEnvoy bool
+}
+
+// MaxServices is the maximum number of services. All service names must have
+// the same length, and all addresses must fit in 10.96.0.0/12.
+const MaxServices = 100_000
+
+// templateServiceName is the service name in testdata/waypoint.json. Generated
+// names have the same length, so that they can be substituted in serialized
+// messages. Building 10,000 filter chains from JSON would take longer than the
+// measurement itself.
+const templateServiceName = "helloworld"
+
+// ServiceName returns the name of service i, which is in the namespace default.
+func ServiceName(i int) string { return fmt.Sprintf("hello%05d", i) }
+
+// ServiceVIP returns the virtual IP address of service i.
+func ServiceVIP(i int) netip.Addr {
+	n := uint32(10<<24|97<<16) +
+		uint32(i) // i is at most MaxServices
+	// Truncation is intended.
+	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)})
+}
+
+func withServiceName(b []byte, i int) []byte {
+	return bytes.ReplaceAll(b, []byte(templateServiceName), []byte(ServiceName(i)))
+}
+
+// A serviceTemplate holds the resources of a single service named
+// templateServiceName, from which the resources of all services are derived.
+type serviceTemplate struct {
+	services        ManyServicesConfig
+	sharedResources []*discoveryv3.Resource
+	mainListener    *listenerv3.Listener // main_internal without filter chains
+	ipMatcher       *matcherv3.IPMatcher // has a single range
+	filterChain     []byte
+	cluster         *discoveryv3.Resource
+	endpoint        jsonObject
+}
+
+// ServiceResources generates the xDS resources for many services. The resources
+// of each service can be regenerated individually.
+type ServiceResources struct{ serviceTemplate }
+
+// Resources splits the single-service configuration into templates and returns
+// a generator for the resources of s.
+func (s ManyServicesConfig) Resources() (*ServiceResources, error) {
+	r, err := s.Config.Resources()
+	if err != nil {
+		return nil, err
+	}
+	if s.StockEnvoy {
+		removeIstioExtensions(r, nil)
+	}
+	m := &ServiceResources{
+		serviceTemplate{services: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
+	}
+	for _, o := range r.Clusters {
+		one, err := resourceFromJSON(o, "name")
+		if err != nil {
+			return nil, err
+		}
+		if strings.Contains(one.GetName(), templateServiceName) {
+			m.cluster = one
+		} else {
+			m.sharedResources = append(m.sharedResources, one)
+		}
+	}
+	for _, o := range r.Listeners {
+		one, err := resourceFromJSON(o, "name")
+		if err != nil {
+			return nil, err
+		}
+		if one.GetName() != "main_internal" {
+			m.sharedResources = append(m.sharedResources, one)
+			continue
+		}
+		if err := one.GetResource().UnmarshalTo(m.mainListener); err != nil {
+			return nil, err
+		}
+	}
+	if m.cluster == nil || len(m.mainListener.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
+		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", templateServiceName)
+	}
+	m.endpoint = r.Endpoints[0]
+	if m.filterChain, err = marshalDeterministic(m.mainListener.GetFilterChains()[0]); err != nil {
+		return nil, err
+	}
+	m.mainListener.FilterChains = nil
+	return m, m.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(
+		m.ipMatcher)
+}
+
+// marshalDeterministic serializes m deterministically, as istiod does.
+func marshalDeterministic(m proto.Message) ([]byte, error) {
+	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
+}
+
+// Listener returns the listener main_internal with services 0 through count-1.
+func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
+	one := m.ipMatcher.GetRangeMatchers()[0]
+	ranges := &matcherv3.IPMatcher{}
+	raw, err := marshalDeterministic(one)
+	if err != nil {
+		return nil, err
+	}
+	for i := range count {
+		r := &matcherv3.IPMatcher_IPRangeMatcher{}
+		if err := proto.Unmarshal(withServiceName(raw, i), r); err != nil {
+			return nil, err
+		}
+		r.GetRanges()[0].AddressPrefix = ServiceVIP(i).String()
+		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
+	}
+	l := proto.Clone(m.mainListener).(*listenerv3.Listener)
+	custom := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
+	packed, err := marshalDeterministic(ranges)
+	if err != nil {
+		return nil, err
+	}
+	custom.TypedConfig = &anypb.Any{TypeUrl: custom.GetTypedConfig().GetTypeUrl(), Value: packed}
+	value, err := marshalDeterministic(l)
+	if err != nil {
+		return nil, err
+	}
+	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
+	for i := range count {
+		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType),
+			withServiceName(m.filterChain, i))
+	}
+	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
+}
+
+// Cluster returns the cluster of service i.
+func (m *ServiceResources) Cluster(i int) *discoveryv3.Resource {
+	return &discoveryv3.Resource{
+		Name:     strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
+		Resource: &anypb.Any{TypeUrl: typeCluster, Value: withServiceName(m.cluster.GetResource().GetValue(), i)},
+	}
+}
+
+// Clusters returns the clusters of services 0 through count-1.
+func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
+	out := make([]*discoveryv3.Resource, count)
+	for i := range out {
+		out[i] = m.Cluster(i)
+	}
+	return out
+}
+
+// Endpoints returns the load assignment of service i, with a single endpoint at
+// the address pod.
+func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
+	text, err := json.Marshal(m.endpoint)
+	if err != nil {
+		return nil, err
+	}
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.services.Config.PodIP.String(),
+		pod.String()).Replace(string(text))
+	var a anypb.Any
+	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
+		return nil, err
+	}
+	name, _ := m.endpoint["cluster_name"].(string)
+	return &discoveryv3.Resource{Name: strings.ReplaceAll(name, templateServiceName, ServiceName(i)), Resource: &a}, nil
+}
+
+// Workload returns the workload for the pod of service i.
+func (m *ServiceResources) Workload(i int) Workload {
+	name := ServiceName(i)
+	return Workload{
+		Name: name + "-1", Address: m.services.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+	}
+}
+
+// StartControlPlane starts a control plane that serves the resources of all
+// services, the workloads of their pods, and the workloads in others.
+func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
+	n := m.services.Count
+	if n > MaxServices {
+		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
+	}
+	l, err := m.Listener(n)
+	if err != nil {
+		return nil, err
+	}
+	all := append(m.sharedResources, l) //nolint:gocritic // m.sharedResources is not used again
+	all = append(all, m.Clusters(n)...)
+	for i := range n {
+		e, err := m.Endpoints(i, m.services.PodAddr(i))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, e)
+		others = append(others, m.Workload(i))
+	}
+	return startControlPlane(append(all, workloadResources(others)...))
+}
+
+// PrepareAdd returns the resources that istiod pushes when service i is added
+// to services 0 through i-1: the clusters of all services, all of
+// main_internal, and the new pod's workload. The new endpoints are not part of
+// the push. PrepareAdd stores them in p, where the proxy subscribes to them.
+func (m *ServiceResources) PrepareServiceAddition(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
+	e, err := m.Endpoints(i, m.services.PodAddr(i))
+	if err != nil {
+		return nil, err
+	}
+	l, err := m.Listener(i + 1)
+	if err != nil {
+		return nil, err
+	}
+	p.Put(e)
+	return append(append(m.Clusters(i+1), l), workloadResources([]Workload{m.Workload(i)})...), nil
+}
+
+// EnvoyADSBootstrap returns a bootstrap for a stock Envoy with the identity id
+// that fetches listeners, clusters and endpoints from the control plane at the
+// address control. The control plane's resources must not use Istio's
+// extensions.
+func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
+	at, err := netip.ParseAddrPort(control)
+	if err != nil {
+		return nil, err
+	}
+	ads := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"}
+	return json.Marshal(jsonObject{
+		"node":                 jsonObject{"id": "bench", "cluster": "bench"},
+		"bootstrap_extensions": internalListenerExtension(),
+		"dynamic_resources": jsonObject{
+			"ads_config": jsonObject{
+				"api_type": "DELTA_GRPC", "transport_api_version": "V3", "set_node_on_first_message_only": true,
+				"grpc_services": []any{jsonObject{"envoy_grpc": jsonObject{"cluster_name": "control"}}},
+			},
+			"cds_config": ads, "lds_config": ads,
+		},
+		"static_resources": jsonObject{
+			"secrets":  staticSecrets(id),
+			"clusters": []any{grpcCluster("control", at)},
+		},
+	})
+}
+
+// grpcCluster returns a static HTTP/2 cluster with a single plaintext server at
+// the address at.
+func grpcCluster(name string, at netip.AddrPort) jsonObject {
+	return jsonObject{
+		"name": name, "type": "STATIC", "connect_timeout": "5s",
+		"load_assignment": jsonObject{"cluster_name": name,
+			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+				"address": jsonObject{
+					"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()},
+				}}}}}}},
+		"typed_extension_protocol_options": jsonObject{
+			"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": jsonObject{
+				"@type":                "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
+				"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+			},
+		},
+	}
+}

@@ -1,0 +1,76 @@
+package testmesh
+
+import (
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"strings"
+)
+
+//go:embed testdata/tcp-chain.json
+var tcpChainTemplate string
+
+// Port is the protocol of a service's port, as declared by its name or
+// appProtocol.
+type PortProtocol int
+
+const (
+	// HTTP is the protocol that testdata/waypoint.json uses. The pod receives
+	// HTTP/1.1.
+	HTTP PortProtocol = iota
+	// HTTP2 is a port declared as http2 or grpc, which a waypoint treats alike.
+	// The client may use either HTTP version, and the pod receives HTTP/2.
+	HTTP2
+	// TCP is a port without HTTP. Its filter chain has a network RBAC filter
+	// and a TCP proxy (testdata/tcp-chain.json). A policy can match only the
+	// client's identity, so [Policy.Method] has no effect.
+	TCP
+)
+
+// renameResources returns the JSON string resources with the protocol of p in
+// the names of its filter chains and clusters.
+func (p PortProtocol) withProtocolInNames(resources string) string {
+	if p == TCP {
+		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,
+			`"subset": "tcp"`).Replace(resources)
+	}
+	return resources
+}
+
+// applyProtocol converts r from the resources that istiod sends for an HTTP
+// port to those that it sends for protocol p.
+func (p PortProtocol) applyProtocol(r *Resources, policy Policy) error {
+	switch p {
+	case HTTP2:
+		r.ForEachJSONObject(enableHTTP2)
+	case TCP:
+		rules, err := policy.tcpRules()
+		if err != nil {
+			return err
+		}
+		var chain jsonObject
+		if err := json.Unmarshal([]byte(strings.Replace(tcpChainTemplate, `"@RULES@"`, string(rules), 1)),
+			&chain); err != nil {
+			return fmt.Errorf("testdata/tcp-chain.json: %w", err)
+		}
+		for _, l := range r.Listeners {
+			if l["name"] == "main_internal" {
+				l["filter_chains"] = []any{chain}
+			}
+		}
+	}
+	return nil
+}
+
+func enableHTTP2(o jsonObject) {
+	switch {
+	case o["stat_prefix"] == "inbound_0.0.0.0_8080;":
+		o["http2_protocol_options"] = jsonObject{}
+	case o["type"] == "EDS":
+		const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+		o["typed_extension_protocol_options"] = jsonObject{options: jsonObject{
+			"@type":                "type.googleapis.com/" + options,
+			"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+		}}
+	}
+}

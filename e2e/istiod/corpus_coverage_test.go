@@ -1,0 +1,201 @@
+package istiod
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// TestCorpusCoversFields verifies that every field and enum value of
+// AuthorizationPolicy and RequestAuthentication occurs in a corpus object that
+// istiod accepts. A field added by a later API version fails this test until
+// the corpus uses it.
+func TestCorpusCoversFields(t *testing.T) {
+	set := map[string]bool{}
+	for _, e := range loadCorpus(t) {
+		if e.Spec != nil && !isRejectedByAllReleases(e) {
+			collectSetFields(e.Spec.ProtoReflect(), set)
+		}
+	}
+	var missing []string
+	for _, m := range []proto.Message{
+		&securityv1beta1.AuthorizationPolicy{}, &securityv1beta1.RequestAuthentication{},
+	} {
+		all := map[string]bool{}
+		collectDeclaredFields(m.ProtoReflect().Descriptor(), all)
+		for name := range all {
+			if !set[name] {
+				missing = append(missing, name)
+			}
+		}
+	}
+	slices.Sort(missing)
+	for _, name := range slices.Compact(missing) {
+		t.Errorf("%s is in no policy of the corpus that istiod takes", name)
+	}
+}
+
+// mustBeEmptyFields lists the fields that istiod's validation requires to be
+// empty.
+var mustBeEmptyFields = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
+
+// collectDeclaredFields adds the names of all fields and enum values of m and
+// its nested messages to into.
+func collectDeclaredFields(m protoreflect.MessageDescriptor, names map[string]bool) {
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		name := string(f.FullName())
+		if names[name] || slices.Contains(mustBeEmptyFields, name) {
+			continue
+		}
+		names[name] = true
+		if e := f.Enum(); e != nil {
+			for j := range e.Values().Len() {
+				names[name+"="+string(e.Values().Get(j).Name())] = true
+			}
+		}
+		if f.Message() != nil && !f.IsMap() && f.Message().ParentFile().Package() != "google.protobuf" {
+			collectDeclaredFields(f.Message(), names)
+		}
+	}
+}
+
+// collectSetFields adds the names of the fields that are set in m and its
+// nested messages to into. It also adds the value of every enum field, even if
+// that is the default.
+func collectSetFields(m protoreflect.Message, names map[string]bool) {
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); f.Enum() != nil {
+			value := f.Enum().Values().ByNumber(m.Get(f).Enum())
+			names[string(f.FullName())+"="+string(value.Name())] = true
+			names[string(f.FullName())] = true
+		}
+	}
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		names[string(f.FullName())] = true
+		switch {
+		case f.IsMap() || f.Message() == nil:
+		case f.IsList():
+			for i := range v.List().Len() {
+				collectSetFields(v.List().Get(i).Message(), names)
+			}
+		default:
+			collectSetFields(v.Message(), names)
+		}
+		return true
+	})
+}
+
+// wildcardKinds lists the ways in which a value can use wildcards.
+var wildcardKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
+
+func wildcardKind(v string) string {
+	switch {
+	case v == "*":
+		return "any"
+	case strings.HasPrefix(v, "*"):
+		return "suffix"
+	case strings.HasSuffix(v, "*"):
+		return "prefix"
+	case strings.Contains(v, "*"):
+		return "inside"
+	}
+	return "exact"
+}
+
+// restrictedWildcardKinds maps the fields and condition keys that do not
+// support every kind of wildcard to the kinds that istiod accepts for them.
+var restrictedWildcardKinds = map[string][]string{
+	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
+	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
+	"source.ip": {"exact"}, "remote.ip": {"exact"}, "destination.ip": {"exact"}, "destination.port": {"exact"},
+	"source.serviceAccount": {"exact"},
+}
+
+// conditionKeys lists the attributes that conditions can match. A key that
+// takes a name in brackets represents all such names.
+var conditionKeys = []string{
+	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain",
+	"source.principal",
+	"request.auth.principal", "request.auth.audiences", "request.auth.presenter", "request.auth.claims",
+	"destination.ip", "destination.port", "connection.sni", "experimental.envoy.filters",
+}
+
+// TestCorpusCoversWildcards verifies that the corpus uses every field and
+// condition key with each kind of wildcard that it supports and with multiple
+// values, in both the positive and the negated form.
+func TestCorpusCoversWildcards(t *testing.T) {
+	seen := map[string]bool{}
+	values := func(name string, list []string) {
+		for _, v := range list {
+			seen[name+" "+wildcardKind(v)] = true
+		}
+		if len(list) > 1 {
+			seen[name+" several"] = true
+		}
+	}
+	fields := map[string]bool{}
+	add := func(m protoreflect.Message) {
+		for i := range m.Descriptor().Fields().Len() {
+			f := m.Descriptor().Fields().Get(i)
+			fields[string(f.Name())] = true
+			var list []string
+			for j := range m.Get(f).List().Len() {
+				list = append(list, m.Get(f).List().Get(j).String())
+			}
+			values(string(f.Name()), list)
+		}
+	}
+	for _, e := range loadCorpus(t) {
+		p, ok := e.Spec.(*securityv1beta1.AuthorizationPolicy)
+		if !ok || isRejectedByAllReleases(e) {
+			continue
+		}
+		for _, r := range p.GetRules() {
+			for _, from := range r.GetFrom() {
+				add(from.GetSource().ProtoReflect())
+			}
+			for _, to := range r.GetTo() {
+				add(to.GetOperation().ProtoReflect())
+			}
+			for _, when := range r.GetWhen() {
+				key := when.GetKey()
+				for _, prefix := range []string{
+					"request.headers", "request.auth.claims", "experimental.envoy.filters",
+				} {
+					if strings.HasPrefix(key, prefix) {
+						key = prefix
+					}
+				}
+				if !slices.Contains(conditionKeys, key) {
+					t.Errorf("%s: %q is none of the keys of this test", e, key)
+				}
+				values(key, when.GetValues())
+				values("not_"+key, when.GetNotValues())
+			}
+		}
+	}
+	names := slices.Clone(conditionKeys)
+	for _, k := range conditionKeys {
+		names = append(names, "not_"+k)
+	}
+	for f := range fields {
+		names = append(names, f)
+	}
+	for _, name := range names {
+		want := wildcardKinds
+		if fewer, ok := restrictedWildcardKinds[strings.TrimPrefix(name, "not_")]; ok {
+			want = fewer
+		}
+		for _, w := range append(slices.Clone(want), "several") {
+			if !seen[name+" "+w] {
+				t.Errorf("%s: no policy with %s", name, w)
+			}
+		}
+	}
+}

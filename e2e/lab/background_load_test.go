@@ -1,0 +1,125 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// lightLoadRate is the request rate, per second, for steps in which the machine
+// has other work to do.
+const lightLoadRate = 300
+
+// A backgroundLoad sends GET requests at a steady rate while a step does
+// something else. Most workers reuse their connections, and every eighth opens
+// a tunnel per request. Every request must succeed.
+type backgroundLoad struct {
+	stop              context.CancelFunc
+	workers           sync.WaitGroup
+	path              string
+	requestsPerSecond int
+	startTime         time.Time
+
+	mu           sync.Mutex
+	sentCount    int
+	skippedCount int // requests due while no worker was free
+	maxLatency   time.Duration
+	failures     []string
+}
+
+// loadWorkers limits the in-flight requests to fewer than one connection's
+// maximum number of streams.
+const loadWorkers = 48
+
+// startLoad starts sending rate requests per second to /hello at vip.
+func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundLoad {
+	return startLoadOnPath(t, from, vip, "/hello", rate)
+}
+
+func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) *backgroundLoad {
+	ctx, stop := context.WithCancel(context.Background())
+	l := &backgroundLoad{stop: stop, path: path, requestsPerSecond: rate, startTime: time.Now()}
+	t.Cleanup(func() { // also runs if the step fails midway
+		stop()
+		l.workers.Wait()
+	})
+	due := make(chan struct{}, loadWorkers)
+	l.workers.Go(func() { l.schedule(ctx, due) })
+	// Reuse connections only at high rates. A rarely used connection may be
+	// idle while a waypoint drains and then send a request just before the
+	// waypoint exits. No proxy can prevent that request from failing.
+	kept := rate > loadWorkers
+	for i := range loadWorkers {
+		client := from.HTTP(vip, kept && i%8 != 0)
+		l.workers.Go(func() {
+			defer client.CloseIdleConnections()
+			for range due {
+				l.sendOne(client)
+			}
+		})
+	}
+	return l
+}
+
+// schedule signals on due whenever a request is due, until ctx is done. If no
+// worker is free, the request is skipped rather than sent later. The machine is
+// then too slow for the rate, which stopAndCheck reports.
+func (l *backgroundLoad) schedule(ctx context.Context, due chan<- struct{}) {
+	defer close(due)
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	scheduled := 0
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-tick.C:
+			for ; scheduled < int(now.Sub(l.startTime).Seconds()*float64(l.requestsPerSecond)); scheduled++ {
+				select {
+				case due <- struct{}{}:
+				default:
+					l.mu.Lock()
+					l.skippedCount++
+					l.mu.Unlock()
+				}
+			}
+		}
+	}
+}
+
+func (l *backgroundLoad) sendOne(client *http.Client) {
+	began := time.Now()
+	a := sendToPath(client, http.MethodGet, l.path)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sentCount++
+	l.maxLatency = max(l.maxLatency, time.Since(began))
+	if a.err != nil || a.status != http.StatusOK {
+		l.failures = append(l.failures, fmt.Sprintf("%s %s", began.Format("15:04:05.000"), a))
+	}
+}
+
+// stopAndCheck stops the load and fails the test if any request failed. It also
+// fails the test if the achieved rate was below a quarter of the target,
+// because the result is then not meaningful.
+func (l *backgroundLoad) stopAndCheck(t *testing.T) {
+	t.Helper()
+	l.stop()
+	l.workers.Wait()
+	took := time.Since(l.startTime).Seconds()
+	rate := float64(l.sentCount) / took
+	t.Logf("%s: %d requests in %.1f s, %.0f/s of %d/s asked for (%d left out), slowest %v, %d failed",
+		l.path, l.sentCount, took, rate, l.requestsPerSecond, l.skippedCount, l.maxLatency.Round(time.Millisecond), len(l.failures))
+	if n := len(l.failures); n > 0 {
+		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sentCount, strings.Join(l.failures[:min(n, 5)], "\n"))
+	}
+	if rate < float64(l.requestsPerSecond)/4 {
+		t.Errorf("%.0f requests/s were sent, %d/s were asked for", rate, l.requestsPerSecond)
+	}
+}

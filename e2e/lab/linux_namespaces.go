@@ -1,0 +1,197 @@
+package lab
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
+)
+
+// The outer process passes these environment variables to the inner process.
+const (
+	envInsideNamespaces = "GOWAYPOINT_LAB_INSIDE" // set in the inner process
+	envToolsDir         = "GOWAYPOINT_LAB_TOOLS"  // the directory that build.sh created
+	// envPrograms names the directory with the built programs. The inner
+	// process removes that directory.
+	envProgramsDir = "GOWAYPOINT_LAB_PROGRAMS"
+)
+
+// envWaypoint names the environment variable that holds the absolute path of a
+// static waypoint binary to use instead of building cmd/waypoint.
+const envWaypointBinary = "GOWAYPOINT_LAB_WAYPOINT"
+
+// envArtifacts names the environment variable that holds the directory to which
+// all logs are copied.
+const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
+
+// stateDir holds all state of the inner process. That process has a private,
+// in-memory /run.
+const stateDir = "/run/lab"
+
+// A Program is a command that a test uses in its custom images. It is built in
+// the test's module with the same flags as in build.sh, so that it reuses
+// Istio's packages from the build cache. It may need the machine's C library;
+// see [runner.Libraries].
+type Program struct {
+	Name    string // file name of the binary
+	Package string
+}
+
+// Path returns the path of the built program. It is valid only in the tests
+// that [Main] runs.
+func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
+
+// Main builds the lab's programs and those in more, runs the tests of m in new
+// namespaces, and returns the exit code for TestMain. Without root, Main prints
+// a notice and runs no tests. It then returns 0, or 1 in CI (CI=true).
+func Main(m interface{ Run() int }, more ...Program) int {
+	if os.Getenv(envInsideNamespaces) != "" {
+		if err := setUpNamespaces(); err != nil {
+			fmt.Fprintln(os.Stderr, "lab:", err)
+			return 1
+		}
+		return m.Run()
+	}
+	if os.Geteuid() != 0 {
+		fmt.Fprintln(os.Stderr, "lab: NOT RUN: making network namespaces needs root (sudo make lab)")
+		if os.Getenv("CI") == "true" {
+			return 1
+		}
+		return 0
+	}
+	code, err := runInNamespaces(more)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "lab:", err)
+		return 1
+	}
+	return code
+}
+
+// runInNamespaces builds the lab's programs, reruns this binary in new
+// namespaces, and returns its exit code.
+func runInNamespaces(more []Program) (code int, err error) {
+	programs, err := newBuildDir(os.TempDir())
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, programs.remove()) }()
+	tools, err := buildPrograms(programs.dir, more)
+	if err != nil {
+		return 0, err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return 0, err
+	}
+
+	// The kernel sends the death signal when the thread that started the child
+	// exits, so keep this thread alive.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	cmd := exec.Command(self, os.Args[1:]...)
+	cmd.Env = append(os.Environ(), envInsideNamespaces+"=1", envToolsDir+"="+tools, envProgramsDir+"="+programs.dir)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
+		Pdeathsig:  syscall.SIGKILL,
+	}
+	err = cmd.Run()
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		return max(exit.ExitCode(), 1), nil
+	}
+	return 0, err
+}
+
+// buildPrograms builds the control plane, which is cached, and builds this
+// repository's programs into the directory programs. It returns the directory
+// of the control plane tools.
+func buildPrograms(programs string, more []Program) (tools string, err error) {
+	// The caller may be in another module.
+	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e")
+	find.Stderr = os.Stderr
+	found, err := find.Output()
+	if err != nil {
+		return "", fmt.Errorf("looking for e2e: %w", err)
+	}
+	e2e := strings.TrimSpace(string(found))
+	script := exec.Command(filepath.Join(e2e, "lab", "build.sh"))
+	script.Stderr = os.Stderr
+	out, err := script.Output()
+	if err != nil {
+		return "", fmt.Errorf("building the control plane: %w", err)
+	}
+	targets := []struct{ name, dir, pkg string }{{"helloworld", e2e, "./lab/helloworld"}}
+	if ready := os.Getenv(envWaypointBinary); ready != "" {
+		if err := os.Symlink(ready, filepath.Join(programs, "waypoint")); err != nil {
+			return "", err
+		}
+	} else {
+		targets = append(targets, struct{ name, dir, pkg string }{"waypoint", filepath.Dir(e2e), "./cmd/waypoint"})
+	}
+	if real := os.Getenv(ztunnel.BinaryEnvVar); real != "" {
+		if err := os.Symlink(real, filepath.Join(programs, "ztunnel")); err != nil {
+			return "", err
+		}
+	}
+	for _, target := range targets {
+		cmd := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(programs, target.name), target.pkg)
+		cmd.Dir = target.dir
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // a pod has no libc
+		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return "", fmt.Errorf("building %s: %w", target.pkg, err)
+		}
+	}
+	for _, program := range more {
+		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name),
+			program.Package)
+		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return "", fmt.Errorf("building %s: %w", program.Package, err)
+		}
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// setUpNamespaces prepares the namespaces that runInNamespaces created.
+func setUpNamespaces() error {
+	// Mounts created here must not propagate to the host.
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return fmt.Errorf("making mounts private: %w", err)
+	}
+	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
+		return fmt.Errorf("mounting /proc: %w", err)
+	}
+	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=0755"); err != nil {
+		return fmt.Errorf("mounting /run: %w", err)
+	}
+	if err := os.MkdirAll(stateDir, 0o755); err != nil {
+		return err
+	}
+	if err := moveProgramsToStateDir(os.Getenv(envProgramsDir)); err != nil {
+		return err
+	}
+	return nil
+}
+
+// programsDir is the directory in which the inner process keeps the built
+// programs.
+var programsDir = filepath.Join(stateDir, "programs")
+
+// moveProgramsInside moves the built programs into the private /run, so that
+// nothing is left behind even if the outer process is killed.
+func moveProgramsToStateDir(from string) error {
+	if err := copyFiles(from, programsDir, 0o755); err != nil {
+		return err
+	}
+	return os.RemoveAll(from)
+}

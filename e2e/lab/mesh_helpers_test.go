@@ -1,0 +1,291 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// testedMethods lists the methods that are sent against the GET-only policy:
+// first GET, then methods that the policy denies.
+var testedMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
+
+// A scenario holds the state that the steps of TestWaypoint share.
+type meshTest struct {
+	*Lab
+	helloPods []corev1.Pod // helloworld v1 and v2
+	// clientPod and otherPod name the pods that send requests. Their service
+	// accounts are "client" and "other".
+	clientPod, secondClientPod string
+	httpVIP                    string     // helloworld's VIP and HTTP port
+	tcpVIP, grpcVIP            string     // helloworld's VIP and other ports
+	waypointClient             MeshClient // from clientPod through the waypoint
+}
+
+// deploymentYAML returns a Deployment with one replica and a dedicated service
+// account.
+func deploymentYAML(name, app, version, image string, args ...string) string {
+	probe := "readinessProbe: {httpGet: {path: /hello, port: 5000}, periodSeconds: 1}"
+	if len(args) > 0 {
+		probe = ""
+	}
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: %[1]s, namespace: default}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %[1]s, namespace: default}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: %[2]s, version: %[3]s}}
+  template:
+    metadata: {labels: {app: %[2]s, version: %[3]s, serves: hello}}
+    spec:
+      serviceAccountName: %[1]s
+      containers:
+      - name: main
+        image: %[4]s
+        args: [%[5]s]
+        securityContext: {runAsUser: 1000, runAsGroup: 1000, readOnlyRootFilesystem: true}
+        %[6]s
+`, name, app, version, image, strings.Join(args, ", "), probe)
+}
+
+// policyYAML returns an ALLOW policy with one rule.
+func policyYAML(name, target, rule string) string {
+	return fmt.Sprintf(`
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: %s, namespace: default}
+spec:
+  targetRefs: [%s]
+  action: ALLOW
+  rules: [%s]
+`, name, target, rule)
+}
+
+// getOnlyPolicy allows only GET requests to helloworld. Most steps use it.
+var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", getRule)
+
+const getRule = `{to: [{operation: {methods: [GET]}}]}`
+
+func (s *meshTest) apply(ctx context.Context, t *testing.T, yaml string) {
+	t.Helper()
+	if err := s.Apply(ctx, yaml); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// applyForStep applies yaml and deletes its objects when the step ends, if they
+// still exist.
+func (s *meshTest) applyForStep(ctx context.Context, t *testing.T, yaml string) {
+	t.Helper()
+	t.Cleanup(func() { s.deleteManifests(ctx, t, yaml) })
+	s.apply(ctx, t, yaml)
+}
+
+func (s *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml string) {
+	t.Helper()
+	if err := s.Delete(ctx, yaml); err != nil {
+		t.Error(err)
+	}
+}
+
+// eventually calls f until it succeeds, and fails the test after limit.
+func eventually(t *testing.T, limit time.Duration, f func() error) {
+	t.Helper()
+	if err := poll(context.Background(), limit, f); err != nil {
+		t.Fatalf("after %v: %v", limit, err)
+	}
+}
+
+func (s *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
+	t.Helper()
+	pods, err := s.WaitForReadyPods(ctx, testNamespace, selector, n, 90*time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pods
+}
+
+// waitReplaced waits until there is exactly one waypoint pod, which is ready
+// and is not the pod named old.
+func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T, old string) {
+	t.Helper()
+	eventually(t, 2*time.Minute, func() error {
+		pods, err := s.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
+		if err == nil && pods[0].Name == old {
+			err = fmt.Errorf("pod %s has not been replaced", old)
+		}
+		return err
+	})
+}
+
+// connect creates s.clientTunnels and waits until a request through the
+// waypoint succeeds.
+func (s *meshTest) connectClient(ctx context.Context, t *testing.T) {
+	t.Helper()
+	var err error
+	if s.waypointClient, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
+		t.Fatal(err)
+	}
+	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+}
+
+func (s *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
+	t.Helper()
+	resource, err := s.manifests.resource(ctx, objectRef("Gateway", waypointName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	patch := fmt.Appendf(nil, annotationPatchFormat, key, value)
+	if _, err := resource.Patch(ctx, waypointName, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func objectRef(kind, name string) *unstructured.Unstructured {
+	version := map[string]string{"Gateway": "gateway.networking.k8s.io/v1", "Service": "v1"}[kind]
+	return &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": version, "kind": kind, "metadata": map[string]any{"name": name, "namespace": testNamespace},
+	}}
+}
+
+// checkCondition returns an error unless the given status condition of the
+// object is True.
+func (s *meshTest) checkCondition(ctx context.Context, kind, name, condition string) error {
+	resource, err := s.manifests.resource(ctx, objectRef(kind, name))
+	if err != nil {
+		return err
+	}
+	o, err := resource.Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	conditions, _, err := unstructured.NestedSlice(o.Object, "status", "conditions")
+	if err != nil {
+		return err
+	}
+	for _, c := range conditions {
+		if c, ok := c.(map[string]any); ok && c["type"] == condition && c["status"] == "True" {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s %s is not %s: %v", kind, name, condition, conditions)
+}
+
+// A helloResponse is the result of one request to helloworld.
+type helloResponse struct {
+	status     int
+	version    string // helloworld's version, if it responded
+	body       string
+	connReused bool // the connection had been used before
+	err        error
+}
+
+func (a helloResponse) String() string {
+	if a.err != nil {
+		return a.err.Error()
+	}
+	return fmt.Sprintf("%d %q", a.status, a.body)
+}
+
+// sendHello sends one request for /hello. The URL names the helloworld Service
+// as a client in the mesh would. The headers argument holds alternating names
+// and values.
+func sendHello(client *http.Client, method string, headers ...string) helloResponse {
+	return sendToPath(client, method, "/hello", headers...)
+}
+
+func sendToPath(client *http.Client, method, path string, headers ...string) helloResponse {
+	r, err := http.NewRequest(method, "http://helloworld.default.svc.cluster.local:5000"+path, nil)
+	if err != nil {
+		return helloResponse{err: err}
+	}
+	for i := 0; i+1 < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	kept := false
+	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
+		GotConn: func(c httptrace.GotConnInfo) { kept = c.Reused },
+	}))
+	response, err := client.Do(r)
+	if err != nil {
+		return helloResponse{err: err}
+	}
+	body, err := io.ReadAll(response.Body)
+	_ = response.Body.Close() // the body was read or aborted
+	a := helloResponse{status: response.StatusCode, body: string(body), connReused: kept, err: err}
+	if rest, ok := strings.CutPrefix(a.body, "Hello version: "); ok {
+		a.version, _, _ = strings.Cut(rest, ",")
+	}
+	return a
+}
+
+func mustSendHello(t *testing.T, client *http.Client, method string) helloResponse {
+	t.Helper()
+	a := sendHello(client, method)
+	if a.err != nil {
+		t.Fatalf("%s: %v", method, a.err)
+	}
+	return a
+}
+
+// waitStatus repeats a request until the response has the given status. A
+// change takes time to propagate from the API server through istiod to the
+// waypoint.
+func (s *meshTest) waitStatus(t *testing.T, client *http.Client, method string, status int) {
+	t.Helper()
+	eventually(t, 30*time.Second, func() error {
+		if a := sendHello(client, method); a.err != nil || a.status != status {
+			return fmt.Errorf("%s: %s, want %d", method, a, status)
+		}
+		return nil
+	})
+}
+
+// logDiagnostics logs the pod states and the waypoint and istiod logs after a
+// failure.
+func (s *meshTest) logDiagnostics(t *testing.T) {
+	pods, err := s.Kube.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
+	if err != nil {
+		t.Log(err)
+		return
+	}
+	for _, p := range pods.Items {
+		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, isPodReady(&p), restartCount(&p),
+			p.Status.Message)
+		if log, err := s.PodLog(testNamespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypointName) {
+			t.Logf("its log:\n%s", lastBytes(log, 6000))
+		}
+	}
+	t.Logf("istiod:\n%s", s.IstiodLog())
+}
+
+func restartCount(p *corev1.Pod) (n int32) {
+	for _, c := range p.Status.ContainerStatuses {
+		n += c.RestartCount
+	}
+	return n
+}
+
+func lastBytes(s string, n int) string {
+	if len(s) > n {
+		return s[len(s)-n:]
+	}
+	return s
+}

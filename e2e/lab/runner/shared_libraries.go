@@ -1,0 +1,30 @@
+package runner
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+)
+
+// Libraries returns the shared libraries that program needs on this machine, in
+// the format of [Image.Files]. It returns nil for a static binary.
+func SharedLibraries(program string) (map[string]string, error) {
+	out, err := exec.Command("ldd", program).CombinedOutput() // finishes within milliseconds
+	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("ldd %s: %w: %s", program, err, out)
+	}
+	files := map[string]string{}
+	// Each line is "NAME => PATH (ADDRESS)", or "PATH (ADDRESS)" for the
+	// loader.
+	for line := range strings.Lines(string(out)) {
+		for _, word := range strings.Fields(line) {
+			if strings.HasPrefix(word, "/") {
+				files[word] = word
+			}
+		}
+	}
+	return files, nil
+}

@@ -1,0 +1,304 @@
+package ztun
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"istio.io/istio/pkg/workloadapi"
+	"istio.io/istio/pkg/workloadapi/security"
+
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// AddressType is the xDS type URL of the service and workload resources that
+// istiod sends to a ztunnel.
+const AddressTypeURL = "type.googleapis.com/istio.workload.Address"
+
+// A Directory holds the configuration that istiod sends to a ztunnel: the
+// services, workloads and L4 policies of the mesh. It is the handler for an xDS
+// client with wildcard subscriptions to [AddressType] and [PolicyType]. It
+// supports only a single network. It is safe for concurrent use.
+type MeshConfigStore struct {
+	mu            sync.RWMutex
+	services      map[string]*workloadapi.Service // all three maps are keyed by resource name
+	workloads     map[string]*workloadapi.Workload
+	policies      map[string]*security.Authorization
+	admittedConns map[*admittedConn]bool // open connections that policy allowed
+
+	// Resolve returns an address for a workload that has only a host name. If
+	// it is nil, such workloads are unreachable.
+	Resolve func(host string) (netip.Addr, error)
+}
+
+// Apply applies an xDS update and closes the connections that the policies no
+// longer allow.
+func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.services == nil {
+		d.services, d.workloads = map[string]*workloadapi.Service{}, map[string]*workloadapi.Workload{}
+		d.policies = map[string]*security.Authorization{}
+	}
+	for _, name := range u.Removed {
+		if u.TypeURL == PolicyTypeURL {
+			delete(d.policies, name)
+			continue
+		}
+		delete(d.services, name)
+		delete(d.workloads, name)
+	}
+	for _, r := range u.Changed {
+		m, err := r.Message()
+		if err != nil {
+			rejected = append(rejected, r.Reject("", err.Error()))
+			continue
+		}
+		switch m := m.(type) {
+		case *security.Authorization:
+			d.policies[r.Name] = m
+		case *workloadapi.Address:
+			if service := m.GetService(); service != nil {
+				d.services[r.Name] = service
+			} else {
+				d.workloads[r.Name] = m.GetWorkload()
+			}
+		}
+	}
+	d.recheckAdmittedConns()
+	return rejected
+}
+
+// A Hop is the next hop of a connection.
+type Hop struct {
+	Address string // IP:port to connect to
+	// Authority is the authority of the CONNECT request. If it is empty, the
+	// next hop does not use HBONE and the connection is forwarded unchanged.
+	Authority    string
+	PeerIdentity string // the identity that the next hop must present
+}
+
+// Route returns the next hop for a connection to the address to, as ztunnel
+// would choose it. If the service or workload at that address has a waypoint,
+// the next hop is the waypoint. Otherwise it is the workload, or any healthy
+// workload of the service. An address that is not in the mesh is passed
+// through, as is every address if d is nil.
+func (d *MeshConfigStore) NextHop(to netip.AddrPort) (Hop, error) {
+	if d == nil {
+		return Hop{Address: to.String()}, nil
+	}
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if s := d.serviceByIP(to.Addr()); s != nil {
+		waypoint := pickWaypoint(s)
+		switch {
+		case waypoint != nil:
+			return d.hopViaWaypoint(waypoint, to)
+		case s.GetLoadBalancing().GetMode() == workloadapi.LoadBalancing_PASSTHROUGH:
+			return Hop{Address: to.String()}, nil
+		}
+		return d.hopToEndpoint(s, uint32(to.Port()))
+	}
+	w := d.workloadByIP(to.Addr())
+	switch {
+	case w == nil:
+		return Hop{Address: to.String()}, nil
+	case w.Waypoint != nil:
+		return d.hopViaWaypoint(w.Waypoint, to)
+	}
+	return d.hopToWorkload(w, uint32(to.Port()))
+}
+
+// serviceByIP returns the service with the longest address prefix that contains
+// ip, or nil if there is none.
+func (d *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
+	bits := -1
+	for _, s := range d.services {
+		for _, a := range s.Addresses {
+			base, ok := netip.AddrFromSlice(a.Address)
+			length := base.BitLen()
+			if a.Length != nil {
+				length = int(*a.Length)
+			}
+			if ok && length > bits && netip.PrefixFrom(base, length).Masked().Contains(ip) {
+				found, bits = s, length
+			}
+		}
+	}
+	return found
+}
+
+// Lookup returns the addresses of the service named host, or of its healthy
+// pods if it is headless, and reports whether the service exists. If no service
+// has that exact name, Lookup tries wildcard names such as *.example.com.
+func (d *MeshConfigStore) LookupHost(host string) (addresses []netip.Addr, ok bool) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	host = strings.ToLower(host)
+	addresses, ok = d.lookupExact(host)
+	for !ok && host != "" {
+		_, host, _ = strings.Cut(host, ".")
+		addresses, ok = d.lookupExact("*." + host)
+	}
+	return addresses, ok
+}
+
+func (d *MeshConfigStore) lookupExact(host string) (addresses []netip.Addr, ok bool) {
+	for _, s := range d.services {
+		if !strings.EqualFold(s.Hostname, host) {
+			continue
+		}
+		ok = true
+		for _, a := range s.Addresses {
+			if ip, valid := netip.AddrFromSlice(a.Address); valid {
+				addresses = append(addresses, ip)
+			}
+		}
+		if len(s.Addresses) > 0 {
+			continue
+		}
+		for _, w := range d.workloads {
+			if w.Services[serviceKey(s)] == nil || w.Status != workloadapi.WorkloadStatus_HEALTHY {
+				continue
+			}
+			for _, a := range w.Addresses {
+				if ip, valid := netip.AddrFromSlice(a); valid {
+					addresses = append(addresses, ip)
+				}
+			}
+		}
+	}
+	return addresses, ok
+}
+
+// pickWaypoint returns the waypoint for the next connection to s, chosen by
+// weight if there are several. It returns nil if s has no waypoint.
+func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
+	sum := uint32(0)
+	for _, w := range s.WeightedWaypoints {
+		sum += w.Weight
+	}
+	if sum == 0 {
+		return s.Waypoint
+	}
+	at := rand.Uint32N(sum) // only for load balancing
+	for _, w := range s.WeightedWaypoints {
+		if at < w.Weight {
+			return w.Destination
+		}
+		at -= w.Weight
+	}
+	return s.Waypoint
+}
+
+// hopViaWaypoint returns a hop to waypoint, with to as the CONNECT authority.
+func (d *MeshConfigStore) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
+	for _, s := range d.services {
+		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
+		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
+			ip != nil && containsAddress(s.Addresses, ip.Address) {
+			hop, err := d.hopToEndpoint(s, waypoint.HboneMtlsPort)
+			if err != nil {
+				return Hop{}, fmt.Errorf("waypoint of %v: %w", to, err)
+			}
+			hop.Authority = to.String()
+			return hop, nil
+		}
+	}
+	return Hop{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
+}
+
+// hopToEndpoint returns a hop to a randomly chosen healthy workload of s.
+func (d *MeshConfigStore) hopToEndpoint(s *workloadapi.Service, port uint32) (Hop, error) {
+	type target struct {
+		w    *workloadapi.Workload
+		port uint32
+	}
+	var targets []target
+	for _, w := range d.workloads {
+		if w.Status != workloadapi.WorkloadStatus_HEALTHY {
+			continue
+		}
+		for _, p := range w.Services[serviceKey(s)].GetPorts() {
+			if p.ServicePort == port && p.TargetPort != 0 {
+				targets = append(targets, target{w, p.TargetPort})
+			}
+		}
+	}
+	if len(targets) == 0 {
+		return Hop{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
+	}
+	chosen := targets[rand.IntN(len(targets))] // only for load balancing
+	return d.hopToWorkload(chosen.w, chosen.port)
+}
+
+// hopToWorkload returns a hop directly to w.
+func (d *MeshConfigStore) hopToWorkload(w *workloadapi.Workload, port uint32) (Hop, error) {
+	ip, err := d.addressOf(w)
+	if err != nil {
+		return Hop{}, fmt.Errorf("workload %s: %w", w.Uid, err)
+	}
+	to := netip.AddrPortFrom(ip, uint16(port)).String() // a port fits in uint16
+	if w.TunnelProtocol != workloadapi.TunnelProtocol_HBONE {
+		return Hop{Address: to, PeerIdentity: identityOf(w)}, nil
+	}
+	return Hop{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: identityOf(w)}, nil
+}
+
+func (d *MeshConfigStore) addressOf(w *workloadapi.Workload) (netip.Addr, error) {
+	switch {
+	case len(w.Addresses) > 0:
+		ip, ok := netip.AddrFromSlice(w.Addresses[0])
+		if !ok {
+			return ip, fmt.Errorf("an address of %d bytes", len(w.Addresses[0]))
+		}
+		return ip, nil
+	case w.Hostname != "" && d.Resolve != nil:
+		return d.Resolve(w.Hostname)
+	}
+	return netip.Addr{}, errors.New("it has no address")
+}
+
+// identityOf returns the SPIFFE ID of w, using the defaults for the fields that
+// istiod omits.
+func identityOf(w *workloadapi.Workload) string {
+	or := func(value, otherwise string) string {
+		if value == "" {
+			return otherwise
+		}
+		return value
+	}
+	return "spiffe://" + or(w.TrustDomain, "cluster.local") + "/ns/" + or(w.Namespace, "default") + "/sa/" +
+		or(w.ServiceAccount, "default")
+}
+
+func serviceKey(s *workloadapi.Service) string { return s.Namespace + "/" + s.Hostname }
+
+func containsAddress(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
+	for _, a := range addresses {
+		if bytes.Equal(a.Address, ip) {
+			return true
+		}
+	}
+	return false
+}
+
+// workloadByIP returns the workload that has the address ip, or nil if there is
+// none. It skips host-network workloads, which share their node's address.
+func (d *MeshConfigStore) workloadByIP(ip netip.Addr) *workloadapi.Workload {
+	for _, w := range d.workloads {
+		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK {
+			continue
+		}
+		for _, a := range w.Addresses {
+			if bytes.Equal(a, ip.AsSlice()) {
+				return w
+			}
+		}
+	}
+	return nil
+}

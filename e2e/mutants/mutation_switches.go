@@ -1,0 +1,236 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"go/ast"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"slices"
+	"strconv"
+)
+
+// Compiling and linking takes seconds, whereas most tests take milliseconds.
+// Each package is therefore compiled only once, with every sampled mutation
+// behind a run-time switch. The environment variable MUTANT selects the active
+// switch.
+
+// switchRuntimeSource is the source of a file that is added to the mutated
+// package to implement the switches.
+const switchRuntimeSource = `
+import (
+	mutantCmp "cmp"
+	mutantOS "os"
+	mutantStrconv "strconv"
+	mutantAtomic "sync/atomic"
+)
+
+var (
+	mutantChosen, _ = mutantStrconv.Atoi(mutantOS.Getenv("MUTANT"))
+	mutantLog, _    = mutantOS.OpenFile(mutantOS.Getenv("MUTANT_LOG"), mutantOS.O_WRONLY|mutantOS.O_APPEND, 0)
+	mutantReached   [%d]mutantAtomic.Bool
+)
+
+func mutantOn(n int) bool {
+	if mutantLog != nil && !mutantReached[n].Load() && !mutantReached[n].Swap(true) {
+		mutantLog.WriteString(mutantStrconv.Itoa(n) + " ")
+	}
+	return n == mutantChosen
+}
+
+func mutantPick[T any](n int, fault, right T) T {
+	if mutantOn(n) {
+		return fault
+	}
+	return right
+}
+
+func mutantLSS[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a <= b, a < b) }
+func mutantLEQ[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a < b, a <= b) }
+func mutantGTR[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a >= b, a > b) }
+func mutantGEQ[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a > b, a >= b) }
+
+type mutantNumber interface {
+	~int | ~int8 | ~int16 | ~int32 | ~int64 |
+		~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~uintptr | ~float32 | ~float64
+}
+
+func mutantADD[T mutantNumber](n int, a, b T) T { return mutantPick(n, a-b, a+b) }
+func mutantSUB[T mutantNumber](n int, a, b T) T { return mutantPick(n, a+b, a-b) }
+`
+
+var operatorHelperNames = map[token.Token]string{
+	token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB",
+}
+
+// A nodeWrapper is source code to insert around a syntax node. It contains no
+// line breaks, so that line numbers are preserved.
+type nodeWrapper struct {
+	node          ast.Node
+	before, after string
+	// operator, if not empty, replaces the operator of a binary expression.
+	operator string
+}
+
+// switchWrapper returns the wrapper that applies the mutation only when switch
+// n is on.
+func (f mutation) switchWrapper(n int) nodeWrapper {
+	on := fmt.Sprintf("mutantOn(%d)", n)
+	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
+		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
+		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
+		return nodeWrapper{
+			node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ",
+				f.file.typeString(f.file.pkg.typeInfo.TypeOf(whole)), n, changed), after: ")",
+		}
+	}
+	switch node := f.node.(type) {
+	case *ast.IfStmt:
+		return nodeWrapper{node: node.Cond, before: "(bool(", after: ") != " + on + ")"}
+	case *ast.BinaryExpr:
+		switch node.Op {
+		case token.EQL, token.NEQ:
+			return nodeWrapper{node: node, before: "((", after: ") != " + on + ")"}
+		case token.LAND, token.LOR:
+			// Use De Morgan's law, so that each operand is written only once.
+			return nodeWrapper{
+				node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(",
+				after: ") != " + on + ")) != " + on + ")",
+			}
+		}
+		return nodeWrapper{
+			node: node, before: fmt.Sprintf("mutant%s(%d, ", operatorHelperNames[node.Op], n),
+			operator: ",", after: ")",
+		}
+	}
+	if path := f.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {
+		return nodeWrapper{node: f.node, before: "func() { if !" + on + " { ", after: " } }()"}
+	}
+	return nodeWrapper{node: f.node, before: "if !" + on + " { ", after: " }"}
+}
+
+// isStmtHeader reports whether a statement with the given parent is part of the
+// parent's header, like the init statement of an if or a for.
+func isInStmtHeader(parent ast.Node) bool {
+	switch parent.(type) {
+	case *ast.BlockStmt, *ast.CaseClause, *ast.CommClause, *ast.LabeledStmt:
+		return false
+	}
+	return true
+}
+
+// enclosingNodes returns the syntax nodes from the file down to the mutated
+// node.
+func (f mutation) enclosingNodes() (nodes []ast.Node) {
+	ast.Inspect(f.file.syntax, func(n ast.Node) bool {
+		around := n != nil && n.Pos() <= f.node.Pos() && f.node.End() <= n.End() && !slices.Contains(nodes, f.node)
+		if around {
+			nodes = append(nodes, n)
+		}
+		return around
+	})
+	return nodes
+}
+
+// enclosingConstExpr returns the largest constant expression that contains the
+// mutation, or nil if there is none.
+func (f mutation) enclosingConstExpr() ast.Expr {
+	for _, n := range f.enclosingNodes() {
+		if e, ok := n.(ast.Expr); ok && f.file.pkg.typeInfo.Types[e].Value != nil {
+			return e
+		}
+	}
+	return nil
+}
+
+// typeString returns t as it must be written in f, using the file's import
+// names.
+func (f *sourceFile) typeString(t types.Type) string {
+	return types.TypeString(types.Default(t), func(p *types.Package) string {
+		if p == f.pkg.typesPkg {
+			return ""
+		}
+		for _, i := range f.syntax.Imports {
+			if i.Name != nil && i.Path.Value == strconv.Quote(p.Path()) {
+				return i.Name.Name
+			}
+		}
+		return p.Name()
+	})
+}
+
+// applyWrappers returns the source of f with wraps applied. Outer wrappers must
+// precede inner ones in wraps.
+func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
+	type edit struct {
+		at, length int
+		order      int // among edits at the same offset
+		text       string
+	}
+	var edits []edit
+	for i, w := range wraps {
+		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.before},
+			edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.after})
+		if b, ok := w.node.(*ast.BinaryExpr); ok && w.operator != "" {
+			edits = append(edits, edit{f.tokenFile.Offset(b.OpPos), len(b.Op.String()), 0, w.operator})
+		}
+	}
+	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.at-b.at, a.order-b.order) })
+	var out []byte
+	done := 0
+	for _, e := range edits {
+		out, done = append(append(out, f.src[done:e.at]...), e.text...), e.at+e.length
+	}
+	return append(out, f.src[done:]...)
+}
+
+// withSwitches returns the package's files, by path, with mutations behind
+// switches, and the switch number of each mutation. A mutation gets no switch
+// if the result would not compile, as in the length of an array.
+func (s *sourcePackage) filesWithMutationSwitches(
+	mutations []mutation,
+) (files map[string][]byte, numbers map[mutation]int, err error) {
+	numbers = map[mutation]int{}
+	for i, f := range mutations {
+		numbers[f] = i + 1
+	}
+	for {
+		files = map[string][]byte{
+			filepath.Join(s.Dir,
+				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+switchRuntimeSource, len(mutations)+1),
+		}
+		for _, file := range s.files {
+			var wraps []nodeWrapper
+			for _, f := range listMutations(file) { // lists outer nodes first
+				if n := numbers[f]; n > 0 {
+					wraps = append(wraps, f.switchWrapper(n))
+				}
+			}
+			files[file.path] = file.sourceWithNodeWrappers(wraps)
+		}
+		var trees []*ast.File
+		for path, text := range files {
+			tree, err := s.parse(path, text)
+			if err != nil {
+				return nil, nil, err
+			}
+			trees = append(trees, tree)
+		}
+		typeErrs, before := s.typeErrors(trees), len(numbers)
+		if len(typeErrs) == 0 {
+			return files, numbers, nil
+		}
+		for _, m := range typeErrs {
+			at := s.fileSet.Position(m.Pos)
+			for f := range numbers {
+				if f.file.path == at.Filename && f.line == at.Line {
+					delete(numbers, f)
+				}
+			}
+		}
+		if len(numbers) == before {
+			return nil, nil, typeErrs[0]
+		}
+	}
+}

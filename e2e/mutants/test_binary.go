@@ -1,0 +1,168 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A switchedSuite is a package's test binary, compiled with every mutation
+// behind a run-time switch. It runs only the short tests.
+type mutantTestBinary struct {
+	*sourcePackage
+	binary           string
+	switchByMutation map[mutation]int
+	tests            []*baselineTest // fastest first
+
+	// lastKiller maps each *sourceFile to the test that detected the most
+	// recent mutation in that file.
+	lastKillingTestByFile sync.Map
+}
+
+// A suiteTest is one test of a switchedSuite, with the results of running it
+// without a mutation.
+type baselineTest struct {
+	name                    string
+	duration                time.Duration
+	reachedMutationSwitches map[int]bool // by switch number
+}
+
+// newSuite compiles the tests of s into dir and determines which switches each
+// test reaches. It returns an error if a test fails without a mutation, because
+// that test would appear to detect every mutation.
+func (m *goModule) buildMutantTestBinary(
+	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
+) (*mutantTestBinary, error) {
+	files, numbers, err := s.filesWithMutationSwitches(mutations)
+	if err != nil {
+		return nil, err
+	}
+	overlay, err := writeOverlay(dir, files)
+	if err != nil {
+		return nil, err
+	}
+	u := &mutantTestBinary{sourcePackage: s, binary: filepath.Join(dir, "test"), switchByMutation: numbers}
+	if out, err := m.goTest(ctx, "-overlay", overlay, "-c", "-o", u.binary, s.ImportPath); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, out)
+	}
+	names, err := exec.CommandContext(ctx, u.binary, "-test.list",
+		"^(Test|Fuzz|Example)").Output() // built above
+	if err != nil {
+		return nil, err
+	}
+	for name := range strings.FieldsSeq(string(names)) {
+		u.tests = append(u.tests, &baselineTest{name: name, reachedMutationSwitches: map[int]bool{}})
+	}
+	err = forEachParallel(u.tests, 2*jobs, func(t *baselineTest) error {
+		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
+	}) // many tests spend their time waiting
+	slices.SortFunc(u.tests, func(a, b *baselineTest) int { return cmp.Compare(a.duration, b.duration) })
+	return u, err
+}
+
+func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *baselineTest, log string) error {
+	if err := os.WriteFile(log, nil, 0o600); err != nil {
+		return err
+	}
+	began := time.Now()
+	if out, err := u.runTests(ctx, []*baselineTest{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
+		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
+	}
+	t.duration = time.Since(began)
+	reached, err := os.ReadFile(log) // written by the test binary
+	for word := range strings.FieldsSeq(string(reached)) {
+		n, _ := strconv.Atoi(word) // mutantOn writes only numbers
+		t.reachedMutationSwitches[n] = true
+	}
+	return err
+}
+
+// runTests runs tests with the additional environment variable env. A test that
+// exceeds timeout or runs out of memory counts as failed.
+func (u *mutantTestBinary) runTests(
+	ctx context.Context, tests []*baselineTest, timeout time.Duration, env string,
+) ([]byte, error) {
+	var names []string
+	for _, t := range tests {
+		names = append(names, t.name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
+		"^("+strings.Join(names, "|")+")$") // binary built by newSuite
+	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
+	return c.CombinedOutput()
+}
+
+// killsMutation runs the tests that reach the mutation f and reports whether
+// any of them fails. It starts with the test that detected the previous
+// mutation in the same file, and continues with increasingly slow batches.
+func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
+	n := u.switchByMutation[f]
+	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool { return !t.reachedMutationSwitches[n] })
+	var batches [][]*baselineTest
+	if last, ok := u.lastKillingTestByFile.Load(f.file); ok {
+		if i := slices.Index(tests, last.(*baselineTest)); i >= 0 && tests[i].duration < time.Second {
+			batches = [][]*baselineTest{{tests[i]}}
+			tests = slices.Delete(tests, i, i+1)
+		}
+	}
+	for limit := 100 * time.Millisecond; len(tests) > 0; limit *= 4 {
+		k := 1
+		for k < len(tests) && tests[k].duration < limit {
+			k++
+		}
+		batches, tests = append(batches, tests[:k]), tests[k:]
+	}
+	for _, batch := range batches {
+		timeout := 2 * time.Second
+		for _, t := range batch {
+			timeout += 3 * t.duration
+		}
+		out, err := u.runTests(ctx, batch, timeout, "MUTANT="+strconv.Itoa(n))
+		_, failed := errors.AsType[*exec.ExitError](err)
+		if ctx.Err() != nil || err != nil && !failed {
+			return false, cmp.Or(ctx.Err(), err)
+		}
+		if failed {
+			i := slices.IndexFunc(batch, func(t *baselineTest) bool {
+				return strings.Contains(string(out), "FAIL: "+t.name+" ")
+			})
+			u.lastKillingTestByFile.Store(f.file, batch[max(i, 0)])
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// forEachParallel calls f for each element of all, with up to jobs concurrent
+// calls, until a call fails.
+func forEachParallel[T any](all []T, jobs int, f func(T) error) error {
+	next, errs := make(chan T, len(all)), make([]error, max(jobs, 1))
+	for _, one := range all {
+		next <- one
+	}
+	close(next)
+	var workers sync.WaitGroup
+	for i := range errs {
+		workers.Go(func() {
+			for one := range next {
+				if errs[i] = f(one); errs[i] != nil {
+					for range next { //nolint:revive // drain the queue to stop other workers
+					}
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return cmp.Or(errs...)
+}

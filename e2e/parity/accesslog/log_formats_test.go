@@ -1,0 +1,89 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// formatShapes holds the log formats from testdata/shapes.txt. It is set before
+// the proxies start.
+var wholeLogFormats []string
+
+func readLogFormats(t *testing.T) (all []string) {
+	t.Helper()
+	text, err := os.ReadFile("testdata/shapes.txt")
+	testutil.NoError(t, err)
+	for line := range strings.SplitSeq(string(text), "\n") {
+		if line != "" && !strings.HasPrefix(line, "#") {
+			all = append(all, line)
+		}
+	}
+	return all
+}
+
+func formatLogPath(s *sidebyside.Side, i int, omit bool) string {
+	return filepath.Join(s.Dir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
+}
+
+// shapeLoggers returns two loggers for each of the [formatShapes], with and
+// without omit_empty_values. Each log line begins with the client's port.
+func logFormatLoggers(s *sidebyside.Side) (all []any) {
+	for i, shape := range wholeLogFormats {
+		for _, omit := range []bool{false, true} {
+			format := jsonObject{"omit_empty_values": omit}
+			var value any
+			if json.Unmarshal([]byte(shape), &value) == nil {
+				format["json_format"] = jsonObject{"a port": "%DOWNSTREAM_REMOTE_PORT%", "shape": value}
+			} else {
+				format["text_format_source"] = jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT% " + shape + "\n"}
+			}
+			all = append(all, fileLogger(formatLogPath(s, i, omit), format))
+		}
+	}
+	return all
+}
+
+// leadingPortPattern captures the client's port at the start of a text or JSON
+// log line.
+var leadingPortPattern = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
+
+func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	for i, shape := range wholeLogFormats {
+		for _, omit := range []bool{false, true} {
+			lines := map[*sidebyside.Side]map[string]string{}
+			lab.ForEachSide(func(s *sidebyside.Side) {
+				lines[s] = map[string]string{}
+				for _, line := range readLogLines(t, formatLogPath(s, i, omit)) {
+					if m := leadingPortPattern.FindStringSubmatch(line); m != nil {
+						lines[s][m[1]] = strings.TrimPrefix(line, m[0])
+					}
+				}
+			})
+			for _, name := range fixtureRequests {
+				if name == "connect" {
+					continue // another listener logs the CONNECT
+				}
+				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])],
+					lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
+				if envoyLine == "" {
+					t.Errorf("%s of %s: Envoy logs nothing", shape, name)
+				}
+				if envoyLine != waypointLine {
+					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit,
+						envoyLine, waypointLine)
+					break // other requests likely differ in the same way
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package accesslog
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/format"
+)
+
+// operatorFile is the file with a fixture for each format operator. Its header
+// describes the format.
+const operatorFixtureFile = "testdata/operators.txt"
+
+// An operatorFixture is a format operator with its parameters, and the values
+// that it logs for selected requests.
+type operatorFixture struct {
+	format           string            // such as "%REQ(:METHOD)%"
+	normalizerName   string            // key of the normalizer for its values
+	leadingLines     []string          // preceding comments and blank lines
+	envoyValues      map[string]string // Envoy's JSON value, by request name
+	waypointValues   map[string]string // only where gowaypoint differs
+	differenceReason []string          // comment that explains the difference
+}
+
+// normalizers maps each fixture class to a function that masks the parts of a
+// value that vary between runs.
+var logValueNormalizers = map[string]func(string) string{
+	"": func(v string) string { return v },
+	// A number can have any length. On a busy machine, Envoy even logs negative
+	// handshake durations.
+	"number": regexpReplacer(`-?[0-9]+`, "0"),
+	"digits": regexpReplacer(`[0-9]`, "0"), // keeps the number of digits
+	// Dates also vary in AM or PM and in space-padded numbers. "Day" replaces
+	// the names of both days and months.
+	"date": regexpReplacer(`  [0-9]`, " 00", `[0-9]`, "0", `\b[A-Z][a-z]{2,8}`, "Day", `\bPM\b`, "AM"),
+	"hex":  regexpReplacer(`[0-9a-f]`, "x"),
+	// For "size", the caller subtracts the varying digits of
+	// x-envoy-upstream-service-time.
+	"size": func(v string) string { return v },
+	// "packed" is like "size" for bytes sent downstream. In HTTP/2 it becomes
+	// 0, because HPACK sizes depend on earlier requests.
+	"packed": func(v string) string { return v },
+	// "tunnel" becomes 0 for a CONNECT, which carries responses of varying
+	// size.
+	"tunnel": func(v string) string { return v },
+	"some":   regexpReplacer(`(?s)".+"`, `"…"`),
+}
+
+func regexpReplacer(pairs ...string) func(string) string {
+	return func(v string) string {
+		for i := 0; i < len(pairs); i += 2 {
+			v = regexp.MustCompile(pairs[i]).ReplaceAllString(v, pairs[i+1])
+		}
+		return v
+	}
+}
+
+// defaultRequestKey is the name that a fixture uses for all requests that it
+// does not list.
+const defaultRequestKey = "others"
+
+func readFixtures(t *testing.T) []*operatorFixture {
+	t.Helper()
+	text, err := os.ReadFile(operatorFixtureFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []*operatorFixture
+	var above []string
+	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
+		inner, isInner := strings.CutPrefix(line, "\t")
+		switch {
+		case isInner && len(all) == 0:
+			t.Fatalf("%s:%d: a value without an operator", operatorFixtureFile, i+1)
+		case isInner && strings.HasPrefix(inner, "#"):
+			f := all[len(all)-1]
+			f.differenceReason = append(f.differenceReason, inner)
+		case isInner:
+			f := all[len(all)-1]
+			names, value, ok := strings.Cut(inner, ": ")
+			into := f.envoyValues
+			if rest, isOurs := strings.CutPrefix(names, "ours, "); isOurs {
+				names, into = rest, f.waypointValues
+			}
+			if !ok {
+				t.Fatalf("%s:%d: %q is not “requests: value”", operatorFixtureFile, i+1, inner)
+			}
+			for name := range strings.SplitSeq(names, " ") {
+				into[name] = value
+			}
+		case strings.HasPrefix(line, "%"):
+			operator, class, _ := strings.Cut(line, "%  ")
+			if class != "" {
+				operator += "%"
+			}
+			if logValueNormalizers[class] == nil {
+				t.Fatalf("%s:%d: there is no class %q", operatorFixtureFile, i+1, class)
+			}
+			all = append(all, &operatorFixture{
+				format: operator, normalizerName: class, leadingLines: above, envoyValues: map[string]string{},
+				waypointValues: map[string]string{},
+			})
+			above = nil
+		case line == "" || strings.HasPrefix(line, "#"):
+			above = append(above, line)
+		default:
+			t.Fatalf("%s:%d: %q is neither comment, operator nor value", operatorFixtureFile, i+1, line)
+		}
+	}
+	return all
+}
+
+// want returns the values that Envoy and gowaypoint are expected to log for the
+// named request.
+func (f *operatorFixture) wantValues(request string) (envoyValue, waypointValue string) {
+	envoyValue, ok := f.envoyValues[request]
+	if !ok {
+		envoyValue = f.envoyValues[defaultRequestKey]
+	}
+	if waypointValue, ok = f.waypointValues[request]; !ok {
+		if waypointValue, ok = f.waypointValues[defaultRequestKey]; !ok {
+			waypointValue = envoyValue
+		}
+	}
+	return envoyValue, waypointValue
+}
+
+// writeFixtures rewrites [operatorFile] with the current values of all
+// fixtures.
+func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
+	t.Helper()
+	var b bytes.Buffer
+	for _, f := range all {
+		for _, line := range f.leadingLines {
+			b.WriteString(line + "\n")
+		}
+		b.WriteString(f.format)
+		if f.normalizerName != "" {
+			b.WriteString("  " + f.normalizerName)
+		}
+		b.WriteByte('\n')
+		writeValues(&b, "", f.envoyValues, requests)
+		if len(f.waypointValues) > 0 {
+			for _, line := range f.differenceReason {
+				b.WriteString("\t" + line + "\n")
+			}
+			writeValues(&b, "ours, ", f.waypointValues, requests)
+		}
+	}
+	if err := os.WriteFile(operatorFixtureFile, b.Bytes(), 0o644); err != nil { // the file is checked in
+		t.Fatal(err)
+	}
+}
+
+// writeValues writes one line for each distinct value, listing the requests
+// that have it. Envoy's most frequent value is written under
+// [defaultRequestKey].
+func writeValues(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
+	var order []string
+	requestsByValue := map[string][]string{}
+	for _, r := range requests {
+		if v, ok := values[r]; ok {
+			if requestsByValue[v] == nil {
+				order = append(order, v)
+			}
+			requestsByValue[v] = append(requestsByValue[v], r)
+		}
+	}
+	slices.SortStableFunc(order, func(v, w string) int { return len(requestsByValue[v]) - len(requestsByValue[w]) })
+	for i, v := range order {
+		names := strings.Join(requestsByValue[v], " ")
+		if i == len(order)-1 && prefix == "" && len(requestsByValue[v]) > 1 {
+			names = defaultRequestKey
+		}
+		fmt.Fprintf(b, "\t%s%s: %s\n", prefix, names, v)
+	}
+}
+
+// operatorsWithoutFixture lists the operators that cannot occur in a
+// configuration from istiod, because they need an extension that istiod does
+// not enable.
+var operatorsWithoutFixture = []string{"FILE_CONTENT", "SECRET"}
+
+// TestEachOperatorHasAFixture verifies that every operator that the format
+// compiler supports is used in a fixture.
+func TestEachOperatorHasAFixture(t *testing.T) {
+	covered := map[string]bool{}
+	for _, f := range readFixtures(t) {
+		covered[regexp.MustCompile(`^%([A-Z0-9_]+)`).FindStringSubmatch(f.format)[1]] = true
+	}
+	for _, name := range format.Operators() {
+		if !covered[name] && !slices.Contains(operatorsWithoutFixture, name) {
+			t.Errorf("%s has no fixture in %s: write %%%s%% there, and run the tests with -tags envoy -run "+
+				"TestAccessLogsMatchEnvoy -record", name, operatorFixtureFile, name)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package protocol
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// These are the memory costs, in bytes, that docs/concepts/memory.md promises.
+// Each is the measured value plus one third.
+const (
+	maxBytesPerConnection = 48 << 10 // a downstream HBONE connection
+	maxBytesPerIdleTunnel = 3 << 10  // idle for two seconds after a request
+	// maxBytesPerRequest covers a slow in-flight request with its tunnel,
+	// upstream stream, buffers and goroutine stacks.
+	maxBytesPerRequest = 40 << 10
+)
+
+// TestMemoryFootprint verifies that a connection, an idle tunnel and an
+// in-flight request use no more memory than documented.
+func TestMemoryFootprint(t *testing.T) {
+	t.Parallel()
+	n := startEnvWithEdit(t, waypointUnderTest(t), "127.11.58", transferApp(t), removeRBACFilters)
+	inUse := func() int64 {
+		t.Helper()
+		b, err := n.proxy.(proxyproc.MemoryReporter).BytesInUse()
+		testutil.NoError(t, err)
+		return b
+	}
+	warm, err := n.openTunnel(n.dialHBONE())
+	testutil.NoError(t, err)
+	for range 200 {
+		testutil.NoError(t, smallRoundTrip(warm))
+	}
+	const conns, tunnels, requests = 100, 50, 500
+	idle := func() { time.Sleep(4 * time.Second) } // until idle goroutines are released
+	var hs []*hbonepeer.Conn
+	open := func(each int) (all []message.Conn) {
+		for _, h := range hs {
+			for range each {
+				c, err := n.openTunnel(h)
+				testutil.NoError(t, err)
+				testutil.NoError(t, smallRoundTrip(c))
+				all = append(all, c)
+			}
+		}
+		return all
+	}
+
+	idle()
+	none := inUse()
+	for range conns {
+		hs = append(hs, n.dialHBONE())
+	}
+	open(1)
+	idle()
+	one := inUse()
+	more := open(tunnels)
+	idle()
+	many := inUse()
+	for _, c := range more[:requests] {
+		_, err := io.WriteString(c, "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234")
+		testutil.NoError(t, err)
+	}
+	idle()
+	busy := inUse()
+
+	b := (many - one) / (conns * tunnels)
+	a := (one-none)/conns - b
+	r := (busy-many)/requests + b
+	t.Logf("a connection %.1f KiB, an idle tunnel %.2f KiB, a request under way %.1f KiB", float64(a)/1024,
+		float64(b)/1024, float64(r)/1024)
+	for _, c := range []struct {
+		name            string
+		measured, limit int64
+	}{
+		{"a connection", a, maxBytesPerConnection}, {"an idle tunnel", b, maxBytesPerIdleTunnel},
+		{"a request under way", r, maxBytesPerRequest},
+	} {
+		if c.measured > c.limit {
+			t.Errorf("%s takes %d bytes; %d are documented", c.name, c.measured, c.limit)
+		}
+	}
+}

@@ -1,0 +1,225 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// hugeStreamCount is the number of large streams per test. Four are enough to
+// fill ztunnel's connection window.
+const hugeStreamCount = 10
+
+// TestDownloadsDoNotBlockOtherTunnels verifies that large downloads do not
+// block other tunnels on the same HBONE connection, whether they are unread or
+// read at full speed. The client grants flow-control credit only for data that
+// has been read.
+func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
+	var bytesMoved atomic.Int64
+	app := transferApp(t)
+	n := startEnv(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
+		app(&writeCountingConn{Conn: c, written: &bytesMoved})
+	})
+	target := load.Target{
+		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		GrantWindowOnRead: true,
+	}
+	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
+		t.Run(name, func(t *testing.T) {
+			c, err := load.Dial(t.Context(), target)
+			testutil.NoError(t, err)
+			defer c.Close()
+			neighbor, err := c.OpenTunnel()
+			testutil.NoError(t, err)
+			for range hugeStreamCount {
+				huge, err := c.OpenTunnel()
+				testutil.NoError(t, err)
+				if read {
+					// Runs until the test ends.
+					go func() { _ = huge.Do(target.NewGetRequest("/download", largeBodySize)) }()
+					continue
+				}
+				testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
+					return huge.DoWithoutReadingBody(target.NewGetRequest("/download", largeBodySize))
+				}))
+			}
+			small := target.NewGetRequest("/small", int64(len("small")))
+			sendRequests := func() {
+				testutil.NoError(t, runWithTimeout(neighbor.Reset, func() error { return neighbor.Do(small) }))
+				other, err := c.OpenTunnel()
+				testutil.NoError(t, err)
+				testutil.NoError(t, runWithTimeout(other.Reset, func() error { return other.Do(small) }))
+				testutil.NoError(t, other.Close())
+			}
+			if read {
+				for range 30 {
+					sendRequests()
+				}
+				return
+			}
+			repeatUntilStalled(&bytesMoved, sendRequests)
+		})
+	}
+}
+
+// TestUnreadDownloadsDoNotStallKeepAliveClients verifies that keep-alive
+// clients make progress on a connection that also carries unread downloads. The
+// clients keep going past the point at which ztunnel first grants their tunnels
+// more flow-control credit.
+func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
+	const clients, requests, late = 8, 5000, time.Second
+	n := startEnv(t, waypointUnderTest(t), "127.11.47", transferApp(t))
+	target := load.Target{
+		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		GrantWindowOnRead: true,
+	}
+	c, err := load.Dial(t.Context(), target)
+	testutil.NoError(t, err)
+	defer c.Close()
+	for range hugeStreamCount {
+		huge, err := c.OpenTunnel()
+		testutil.NoError(t, err)
+		testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
+			return huge.DoWithoutReadingBody(target.NewGetRequest("/download", largeBodySize))
+		}))
+	}
+	for _, tc := range []struct {
+		path   string
+		length int64
+		each   int
+	}{{"/small", int64(len("small")), requests / clients}, {"/page", typicalResponseBytes, 50}} {
+		t.Run(tc.path, func(t *testing.T) {
+			var g errgroup.Group
+			var worst, lateCount atomic.Int64
+			for range clients {
+				kept, err := c.OpenTunnel()
+				testutil.NoError(t, err)
+				g.Go(func() error {
+					for range tc.each {
+						began := time.Now()
+						if err := runWithTimeout(kept.Reset, func() error {
+							return kept.Do(target.NewGetRequest(tc.path, tc.length))
+						}); err != nil {
+							return err
+						}
+						took := time.Since(began)
+						if took > late {
+							lateCount.Add(1)
+						}
+						for old := worst.Load(); int64(took) > old &&
+							!worst.CompareAndSwap(old, int64(took)); old = worst.Load() {
+						}
+					}
+					return kept.Close()
+				})
+			}
+			testutil.NoError(t, g.Wait())
+			t.Logf("%d requests, the slowest took %v", clients*tc.each, time.Duration(worst.Load()))
+			if k := lateCount.Load(); k > 0 {
+				t.Errorf("%d of them took more than %v", k, late)
+			}
+		})
+	}
+}
+
+// TestUnreadUploadsDoNotBlockOtherTunnels verifies that uploads that the pod
+// does not read do not block other requests, from any client, on the proxy's
+// connection to that pod. The pod grants flow-control credit only for data that
+// its application has read.
+func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
+	stalled := make(chan struct{}, hugeStreamCount)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/small", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "small") })
+	mux.HandleFunc("/stall", func(http.ResponseWriter, *http.Request) {
+		stalled <- struct{}{}
+		<-t.Context().Done()
+	})
+	var connections atomic.Int64
+	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
+		startStrictPod(t, addr, config, &connections, appFromHandler(t, mux))
+	}, removeRBACFilters)
+	uploads := n.dialHBONE()
+	var huge []message.Conn
+	for range hugeStreamCount {
+		c, err := n.openTunnel(uploads)
+		testutil.NoError(t, err)
+		testutil.NoError(t, beginLargeTransfer(c, "/stall"))
+		<-stalled
+		huge = append(huge, c)
+	}
+	same, err := n.openTunnel(uploads)
+	testutil.NoError(t, err)
+	another, err := n.openTunnel(n.dialHBONE())
+	testutil.NoError(t, err)
+	// Open the upstream tunnel now. A tunnel that is needed while the
+	// connection's output is full would get another connection.
+	testutil.NoError(t, smallRoundTrip(same))
+	var sent atomic.Int64
+	for _, c := range huge {
+		go func() {
+			for {
+				k, err := c.Write(bodyPattern)
+				if sent.Add(int64(k)); err != nil {
+					return // the test has ended
+				}
+			}
+		}()
+	}
+	repeatUntilStalled(&sent, func() {
+		for _, c := range []message.Conn{same, another} {
+			testutil.NoError(t, smallRoundTrip(c))
+		}
+	})
+	if got := connections.Load(); got != 1 {
+		t.Errorf("the proxy has made %d connections to the pod: the requests were no neighbours", got)
+	}
+}
+
+// repeatUntilStalled calls sendRequests repeatedly until the background
+// transfers, whose bytes are counted in moved, have made no progress for 100
+// consecutive calls.
+func repeatUntilStalled(bytesMoved *atomic.Int64, sendRequests func()) {
+	const own = 4 << 10 // bytes that sendRequests itself may move
+	for still := 0; still < 100; still++ {
+		before := bytesMoved.Load()
+		sendRequests()
+		if bytesMoved.Load()-before > own {
+			still = 0
+		}
+	}
+}
+
+// runWithTimeout runs do and calls reset to abort its tunnel if do takes longer
+// than a minute.
+func runWithTimeout(reset func(), operation func() error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 6*defaultTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, reset)()
+	if err := operation(); err != nil {
+		return fmt.Errorf("beside huge streams: %w", err)
+	}
+	return nil
+}
+
+type writeCountingConn struct {
+	net.Conn
+	written *atomic.Int64
+}
+
+func (c *writeCountingConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.written.Add(int64(n))
+	return n, err
+}

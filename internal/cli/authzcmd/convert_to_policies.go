@@ -1,0 +1,325 @@
+package authzcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	typev1beta1 "istio.io/api/type/v1beta1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
+// RBAC rules of one or more filter chains.
+type recoveredPolicy struct {
+	decompile.Policy
+	chains []*manifest.FilterChain
+	// conflictingChains names the chains in which a policy of the same name has
+	// different rules.
+	conflictingChains []string
+}
+
+// printPolicies reconstructs and prints the AuthorizationPolicies from which
+// the selected filter chains in set were generated.
+func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
+	var chains []*manifest.FilterChain
+	for i := range set.FilterChains {
+		if c := &set.FilterChains[i]; strings.Contains(c.String(), v.chainName) && (v.chainName != "" || c.HasRBAC()) {
+			chains = append(chains, c)
+		}
+	}
+	if len(chains) == 0 {
+		return errors.New("no policies found: none of the selected filter chains has an RBAC filter")
+	}
+	all := recoverPolicies(chains)
+	if v.outputFormat == "json" {
+		return writeRecoveredPoliciesJSON(cmd.OutOrStdout(), all)
+	}
+	writeChainComments(cmd.OutOrStdout(), chains)
+	for _, r := range all {
+		fmt.Fprintln(cmd.OutOrStdout(), "---")
+		if err := r.writeYAML(cmd.OutOrStdout()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recoverPolicies reconstructs the policies of all chains. A policy that
+// appears in several chains is returned once. The version from an HTTP chain is
+// preferred, because TCP chains lack the HTTP attributes.
+func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
+	var out []*recoveredPolicy
+	for _, c := range chains {
+		for _, p := range decompile.Policies(rbacFilters(c)) {
+			i := slices.IndexFunc(out, func(r *recoveredPolicy) bool {
+				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
+			})
+			if i < 0 {
+				out = append(out, &recoveredPolicy{Policy: p, chains: []*manifest.FilterChain{c}})
+				continue
+			}
+			r := out[i]
+			switch better := r.TCP && !p.TCP; {
+			case better:
+				r.Policy = p
+			case r.TCP == p.TCP && !equalRBACPolicies(r.RBAC, p.RBAC):
+				r.conflictingChains = append(r.conflictingChains, c.String())
+			}
+			r.chains = append(r.chains, c)
+		}
+	}
+	return out
+}
+
+func equalRBACPolicies(a, b map[string]*rbacv3.Policy) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for name := range a {
+		if !proto.Equal(a[name], b[name]) {
+			return false
+		}
+	}
+	return true
+}
+
+func rbacFilters(c *manifest.FilterChain) []decompile.Filter {
+	var out []decompile.Filter
+	for _, f := range c.Filters {
+		switch {
+		case f.HTTPRBAC != nil:
+			out = append(out, decompile.Filter{
+				Rules: f.HTTPRBAC.GetRules(), Shadow: f.HTTPRBAC.GetShadowRules(),
+				Custom: f.HTTPRBAC.GetShadowRulesStatPrefix() == customStatPrefix,
+			})
+		case f.NetworkRBAC != nil:
+			out = append(out, decompile.Filter{
+				Rules: f.NetworkRBAC.GetRules(), Shadow: f.NetworkRBAC.GetShadowRules(),
+				Custom: f.NetworkRBAC.GetShadowRulesStatPrefix() == customStatPrefix, TCP: true,
+			})
+		}
+	}
+	return out
+}
+
+// customStatPrefix is the stat prefix that istiod gives to the shadow rules of
+// CUSTOM policies.
+const customStatPrefix = "istio_ext_authz_"
+
+// writeChainComments writes YAML comments that list the chains and any of their
+// security settings that are not converted to policies.
+func writeChainComments(w io.Writer, chains []*manifest.FilterChain) {
+	fmt.Fprintln(w, "# Filter chains with policies:")
+	for _, c := range chains {
+		fmt.Fprintf(w, "#   %s\n", c)
+		for _, f := range c.Filters {
+			switch {
+			case allowsNothing(f.HTTPRBAC.GetRules()), allowsNothing(f.NetworkRBAC.GetRules()):
+				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
+					"can match TCP")
+			case strings.HasSuffix(f.TypeName, ".ext_authz.v3.ExtAuthz"):
+				fmt.Fprintln(w, "#     uses external authorization, configured in MeshConfig.extensionProviders")
+			case strings.HasSuffix(f.TypeName, ".jwt_authn.v3.JwtAuthentication"):
+				fmt.Fprintln(w, "#     validates JWTs, configured by RequestAuthentication (not converted)")
+			}
+		}
+	}
+}
+
+// allowsNothing reports whether rules are ALLOW rules without any policy.
+func allowsNothing(rules *rbacv3.RBAC) bool {
+	return rules != nil && rules.GetAction() == rbacv3.RBAC_ALLOW && len(rules.GetPolicies()) == 0
+}
+
+// writeYAML writes the policy to w as YAML. If the rules cannot be expressed as
+// an AuthorizationPolicy, it writes the RBAC rules as a comment instead.
+func (r *recoveredPolicy) writeYAML(w io.Writer) error {
+	var names []string
+	for _, c := range r.chains {
+		names = append(names, c.String())
+	}
+	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
+	if len(r.conflictingChains) > 0 {
+		fmt.Fprintf(w,
+			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
+				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChains, ", "))
+	}
+	if r.DecompileProblem != "" {
+		return r.writeRulesAsComment(w)
+	}
+	if r.TCP {
+		fmt.Fprintln(w,
+			"# This policy was rebuilt from TCP filters, so any HTTP conditions of the original are missing.")
+	}
+	object, err := r.toManifest()
+	if err != nil {
+		return err
+	}
+	text, err := yaml.Marshal(object)
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(text)
+	return err
+}
+
+func (r *recoveredPolicy) writeRulesAsComment(w io.Writer) error {
+	name := strings.TrimPrefix(r.Namespace+"/"+r.Name, "/")
+	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name,
+		r.Spec.GetAction(), r.DecompileProblem)
+	rules := map[string]json.RawMessage{}
+	for name, p := range r.RBAC {
+		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
+		if err != nil {
+			return err
+		}
+		rules[name] = raw
+	}
+	text, err := yaml.Marshal(rules)
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(string(text)) {
+		fmt.Fprint(w, "#   ", line)
+	}
+	return nil
+}
+
+// toManifest returns the policy as a Kubernetes object that kubectl can apply.
+func (r *recoveredPolicy) toManifest() (map[string]any, error) {
+	spec := proto.CloneOf(r.Spec)
+	if labels, ok := r.selectorLabels(); ok {
+		spec.Selector = &typev1beta1.WorkloadSelector{MatchLabels: labels}
+	} else {
+		spec.TargetRefs = r.targetRefs()
+	}
+	raw, err := protojson.Marshal(spec)
+	if err != nil {
+		return nil, err
+	}
+	metadata := map[string]any{"name": r.Name, "namespace": r.Namespace}
+	if len(r.Annotations) > 0 {
+		metadata["annotations"] = r.Annotations
+	}
+	return map[string]any{
+		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": metadata,
+		"spec": json.RawMessage(raw),
+	}, nil
+}
+
+// selectorLabels returns the pod labels for the policy's selector. It returns
+// false if the policy's chains do not belong to pods.
+//
+// The labels are known only if "waypoint authz convert" generated the filters.
+// A sidecar's config_dump does not record them, so selectorLabels then returns
+// a placeholder that the API server rejects.
+func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
+	if r.chains[0].ListenerName == "virtualInbound" {
+		return map[string]string{"app": "<label of the pods>"}, true
+	}
+	rest, ok := strings.CutPrefix(r.chains[0].Name, "Pod/")
+	if !ok {
+		return nil, false
+	}
+	labels = map[string]string{}
+	_, text, _ := strings.Cut(rest, "/")
+	for pair := range strings.SplitSeq(text, ",") {
+		if name, value, ok := strings.Cut(pair, "="); ok {
+			labels[name] = value
+		}
+	}
+	for _, c := range r.chains[1:] { // keep only labels common to all chains
+		for name, value := range labels {
+			if !strings.Contains(","+c.Name[strings.LastIndexByte(c.Name, '/')+1:]+",", ","+name+"="+value+",") {
+				delete(labels, name)
+			}
+		}
+	}
+	return labels, true
+}
+
+// targetRefs returns references to the Services in the policy's own namespace
+// whose chains contain the policy. If other chains contain the policy too, it
+// must have been attached to the waypoint, and targetRefs returns a single
+// Gateway or GatewayClass reference. A chain from istiod does not record the
+// waypoint's name, so the default name is assumed.
+func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
+	var out []*typev1beta1.PolicyTargetReference
+	for _, c := range r.chains {
+		o := chainTarget(c)
+		if o.Namespace != r.Namespace || o.Kind == "Gateway" {
+			class := &typev1beta1.PolicyTargetReference{
+				Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint",
+			}
+			if r.Namespace != "istio-system" {
+				class.Kind, class.Name = "Gateway", "waypoint"
+			}
+			if o.Kind == "Gateway" && o.Namespace == r.Namespace {
+				class.Name = o.Name
+			}
+			return []*typev1beta1.PolicyTargetReference{class}
+		}
+		ref := &typev1beta1.PolicyTargetReference{Group: o.Group, Kind: o.Kind, Name: o.Name}
+		if !slices.ContainsFunc(out, func(x *typev1beta1.PolicyTargetReference) bool { return proto.Equal(x, ref) }) {
+			out = append(out, ref)
+		}
+	}
+	return out
+}
+
+// chainTarget returns the resource that c serves, parsed from the chain name
+// that istiod or "waypoint authz convert" generated. It returns the zero Object
+// if the name has neither form.
+func chainTarget(c *manifest.FilterChain) istio.Object {
+	if o, err := manifest.ParseObject(c.Name); err == nil {
+		return o
+	}
+	if parts := strings.Split(c.Name, "|"); len(parts) == 4 {
+		name, rest, _ := strings.Cut(parts[3], ".")
+		namespace, domain, _ := strings.Cut(rest, ".")
+		if strings.HasPrefix(domain, "svc.") {
+			return istio.Object{Kind: "Service", Namespace: namespace, Name: name}
+		}
+	}
+	return istio.Object{}
+}
+
+// writeRecoveredJSON writes the policies to w as a Kubernetes List. It omits
+// rules that cannot be expressed as an AuthorizationPolicy and returns an error
+// for them.
+func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
+	items := []any{}
+	var problems []error
+	for _, r := range all {
+		if r.DecompileProblem != "" {
+			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o "+
+				"yaml to see its RBAC rules)", r.Namespace, r.Name, r.DecompileProblem))
+			continue
+		}
+		object, err := r.toManifest()
+		if err != nil {
+			return err
+		}
+		items = append(items, object)
+	}
+	text, err := marshalIndented(map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
+	if err != nil {
+		return err
+	}
+	if _, err := w.Write(text); err != nil {
+		return err
+	}
+	return errors.Join(problems...)
+}

@@ -1,0 +1,146 @@
+package authzcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A skippedFile is an input file that could not be evaluated. It is an entry of
+// "skippedInput" in the JSON output.
+type skippedFile struct {
+	manifest.SkippedInput
+	// AffectsResult is true if evaluating this file could change the result.
+	AffectsResult bool `json:"affectsResult"`
+	// Changed is set by "waypoint authz diff" if the file differs between the
+	// old and the new input.
+	Changed bool `json:"changed,omitempty"`
+}
+
+// skippedInput lists the relevant input files that a subcommand could not
+// evaluate. Every subcommand includes the list in its output, and exits with
+// code 2 if one of the files could affect the result.
+type skippedInput []skippedFile
+
+// skippedInputFor returns the skipped files of set and marks those that could
+// affect a result about the given targets. Without targets, the result is taken
+// to be about all policies.
+func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
+	var out skippedInput
+	for i := range set.SkippedInputs {
+		k := &set.SkippedInputs[i]
+		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
+			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.SkippedInputAffects(k, o) })
+		out = append(out, skippedFile{SkippedInput: *k, AffectsResult: affects})
+	}
+	return out
+}
+
+// skippedInputForMesh is like skippedInputFor, but for a result that also
+// depends on which proxies serve each Service, such as generated policies. The
+// set may be nil.
+func skippedInputForMesh(set *manifest.Set) skippedInput {
+	if set == nil {
+		return skippedInput{}
+	}
+	out := append(skippedInput{}, skippedInputFor(set)...)
+	for i := range out {
+		out[i].AffectsResult = out[i].Impact >= manifest.ImpactTopology
+	}
+	return out
+}
+
+// parseTargetFlag parses name, the value of --for, and returns the target in a
+// one-element slice. It returns nil if name is not a valid target.
+func parseTargetFlag(name, namespace string) []istio.Object {
+	o, err := manifest.ParseObjectIn(name, namespace)
+	if err != nil {
+		return nil
+	}
+	return []istio.Object{o}
+}
+
+// affectingResult returns the skipped files that could affect the result.
+func (s skippedInput) filesAffectingResult() []manifest.SkippedInput {
+	var out []manifest.SkippedInput
+	for i := range s {
+		if s[i].AffectsResult {
+			out = append(out, s[i].SkippedInput)
+		}
+	}
+	return out
+}
+
+func (s skippedInput) affectsResult() bool { return len(s.filesAffectingResult()) > 0 }
+
+// fileList returns the comma-separated names of the skipped files that could
+// affect the result.
+func (s skippedInput) fileList() string {
+	var names []string
+	for _, k := range s.filesAffectingResult() {
+		names = append(names, lint.EscapeControlChars(k.File))
+	}
+	return strings.Join(slices.Compact(names), ", ")
+}
+
+// writeIncompleteNotice writes a line that names the skipped files that could
+// affect the result, if there are any. The line starts with prefix, which can
+// make it a comment in YAML output.
+func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
+	if s.affectsResult() {
+		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.fileList())
+	}
+}
+
+// exitErr returns the error for exit code 2 if a skipped file could affect the
+// result, and nil otherwise.
+func (s skippedInput) exitErr() error {
+	if s.affectsResult() {
+		return exitStatus(exitError)
+	}
+	return nil
+}
+
+// warnSkipped explains on standard error why each file was skipped.
+func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.SkippedInput) {
+	for i := range skipped {
+		if i == maxListedItems && !in.verbose {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
+				len(skipped)-maxListedItems)
+			return
+		}
+		k := &skipped[i]
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.EscapeControlChars(k.Location().String()+" "+k.Reason))
+	}
+}
+
+// accountForSkipped turns the decision into DEPENDS if skipped input could
+// change it. Additional policies cannot override a matching DENY policy, and
+// additional DENY policies cannot override any denial.
+func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest.Target) {
+	denied := r.Decision == "DENY"
+	explicit := denied && r.Policy != nil && r.Policy.Action == "DENY"
+	for i := range set.SkippedInputs {
+		k := &set.SkippedInputs[i]
+		isFinal := denied && k.OnlyDenies() || explicit && k.OnlyAddsPolicies()
+		r.SkippedInput = append(r.SkippedInput, skippedFile{
+			SkippedInput: *k, AffectsResult: !isFinal && set.SkippedInputAffects(k, target.Object, target.Gateway),
+		})
+	}
+	if !r.SkippedInput.affectsResult() || r.Decision == decisionDepends {
+		return
+	}
+	r.PossibleDecisions = []possibleDecision{{
+		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
+		Policy: r.Policy, ClosestRule: r.ClosestRule, DecidedBy: r.DecidedBy,
+	}}
+	r.Decision, r.Reason = decisionDepends, "the decision depends on input that could not be read"
+	r.HTTPStatus, r.ResponseCodeDetails, r.Policy, r.ClosestRule, r.CustomPolicy, r.DecidedBy = 0, "", nil, nil, nil, nil
+}

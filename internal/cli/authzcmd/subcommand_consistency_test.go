@@ -1,0 +1,281 @@
+package authzcmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
+)
+
+// TestAllSubcommandsAgreeOnDecision verifies, for random meshes and requests,
+// that all ways of evaluating a request agree with check. It compares a case of
+// "authz test", a replay of the request's log line, a diff against the mesh
+// without its last policy, the library, and a Go program that enforces the
+// policies itself.
+func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
+	dir := t.TempDir()
+	counts := map[string]int{}
+	for seed := range uint64(1200) {
+		text, q := meshgen.RandomMesh(seed)
+		m := consistencyCase{t: t, seed: seed, dir: dir, meshYAML: text, request: q, portIsKnown: true}
+		m.meshFile = m.writeInput("mesh.yaml", text)
+		check, code := runForCheckResult(t, append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
+		if code == exitError && check.Decision == "" {
+			// check cannot evaluate this request, for example because its
+			// target is unclear.
+			continue
+		}
+		m.wantDecision = check.Decision
+		if m.request.For == "" {
+			m.request.For = check.Target.Target
+		}
+		counts[m.wantDecision]++
+		m.verifyLibrary()
+		if m.verifyPolicyFile(check) {
+			counts["program"]++
+		}
+		m.verifyTestCommand()
+		if m.verifyReplay() {
+			counts["replay"]++
+		}
+		if m.verifyDiff() {
+			counts["diff"]++
+		}
+		if t.Failed() {
+			t.FailNow()
+		}
+	}
+	for _, kind := range []string{"ALLOW", "DENY", "DEPENDS", "replay", "diff", "program"} {
+		if counts[kind] < 15 {
+			t.Errorf("%v: the test says little", counts)
+		}
+	}
+}
+
+type consistencyCase struct {
+	t                                     *testing.T
+	seed                                  uint64
+	dir, meshYAML, meshFile, wantDecision string
+	request                               meshgen.TargetedQuery
+	// portIsKnown is true if the request selects a port of the Service
+	// unambiguously, or if the Service is not in the input.
+	portIsKnown bool
+}
+
+func (m *consistencyCase) writeInput(name, text string) string {
+	file := filepath.Join(m.dir, name)
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		m.t.Fatal(err)
+	}
+	return file
+}
+
+func (m *consistencyCase) reportMismatch(format string, args ...any) {
+	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.wantDecision,
+		fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.For, m.meshYAML)
+}
+
+func (m *consistencyCase) verifyLibrary() {
+	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
+		Name: strings.TrimPrefix(m.request.For, "Service/shop/")}); s != nil {
+		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 ||
+			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
+	}
+	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
+	answer, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: m.request.For}},
+		&m.request.Query)
+	if err != nil {
+		m.reportMismatch("the library %v", err)
+		return
+	}
+	if got, _ := answer.Decision(); string(got) != m.wantDecision {
+		m.reportMismatch("the library %s", got)
+	}
+}
+
+// verifyPolicyFile verifies that a Go program that enforces the same policies
+// with package policyfile, in place of the Service's pods, makes the same
+// decision as check. It applies only if the pods have sidecars and no waypoint,
+// and reports whether it applied.
+func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
+	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
+	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" ||
+		check.DecidedBy.Client != m.request.Identity() || len(check.PossibleDecisions) > 0 || m.request.Claims != nil ||
+		strings.Contains(m.meshYAML, "VirtualService") {
+		return false
+	}
+	var policies []string // the policies that sidecars enforce
+	for object := range strings.SplitSeq(m.meshYAML, "---\n") {
+		if strings.Contains(object, "kind: AuthorizationPolicy") && !strings.Contains(object, "targetRefs") {
+			policies = append(policies, object)
+		}
+	}
+	if policies == nil {
+		return false
+	}
+	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	options := policyfile.Options{
+		For: m.request.For, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+	}
+	for _, w := range set.Workloads("shop") {
+		if w.Labels["app"] == name {
+			options.Labels = w.Labels
+		}
+	}
+	allowed := true
+	chain, err := options.Parse(strings.Join(policies, "---\n"))
+	switch {
+	case err == nil:
+		q := m.request.Query
+		q.Port, q.TCP = check.Request.Port, check.Target.Protocol == "TCP"
+		r, err := q.ToAuthzRequest(pathnorm.Base)
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		allowed = chain.Decide(r).Allowed
+	case !strings.Contains(err.Error(), "is for "+m.request.For):
+		// policyfile deliberately returns an error if no policy applies to the
+		// program.
+		m.reportMismatch("and policyfile %v", err)
+	}
+	if allowed != (m.wantDecision == "ALLOW") {
+		m.reportMismatch("and a program that is guarded by the policies allows it: %v", allowed)
+	}
+	return true
+}
+
+func (m *consistencyCase) verifyTestCommand() {
+	from := map[string]any{"source": m.request.ClientIdentity}
+	if m.request.SourceIP.IsValid() {
+		from["sourceIp"] = m.request.SourceIP.String()
+	}
+	if m.request.Claims != nil {
+		from["jwt"] = m.request.Claims
+	}
+	to := map[string]any{"method": m.request.Method, "path": m.request.Path}
+	if m.request.Port != 0 {
+		to["port"] = m.request.Port
+	}
+	for _, expect := range []string{"allow", "deny"} {
+		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
+			"name": "it", "for": m.request.For, "from": from, "to": to, "expect": expect,
+		}}})
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		out, code := runForStdout(m.t, "test", "-f", m.meshFile, m.writeInput("cases.yaml", string(cases)))
+		if passed := code == exitOK; passed != (strings.EqualFold(expect, m.wantDecision)) || code == exitError {
+			m.reportMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
+		}
+	}
+}
+
+// verifyReplay replays the log line that a proxy would write for the request,
+// and reports whether the case could be replayed. A log has no tokens and less
+// information than check, so replay may leave the request undecided, but it
+// must never reverse the decision.
+func (m *consistencyCase) verifyReplay() bool {
+	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
+	if !ok || m.request.Claims != nil {
+		return false
+	}
+	port := ""
+	if m.request.Port != 0 {
+		port = strconv.Itoa(int(m.request.Port))
+	}
+	line := map[string]any{
+		"method": m.request.Method, "path": m.request.Path, "response_code": 200,
+		"upstream_cluster":        "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local",
+		"downstream_peer_uri_san": m.request.Identity(), "authority": "",
+	}
+	if m.request.SourceIP.IsValid() {
+		line["downstream_remote_address"] = m.request.SourceIP.String() + ":4000"
+	}
+	log, err := json.Marshal(line)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	out, code := runForStdout(m.t, "replay", "-o", "json", "-f", m.meshFile, m.writeInput("access.log", string(log)))
+	var got struct{ Allowed, Denied, Unknown int }
+	if err := json.Unmarshal([]byte(out), &got); err != nil {
+		m.reportMismatch("and replay ends with %d: %s", code, out)
+		return true
+	}
+	switch {
+	case got.Allowed == 1 && m.wantDecision != "ALLOW", got.Denied == 1 && m.wantDecision != "DENY",
+		got.Allowed+got.Denied+got.Unknown != 1,
+		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.request.Port != 0 &&
+			!strings.Contains(m.meshYAML, "requestPrincipals") && !strings.Contains(m.meshYAML, "ipBlocks"):
+		m.reportMismatch("and replay %s", out)
+	}
+	return true
+}
+
+// verifyDiff diffs the mesh against itself without its last policy, and reports
+// whether the case could be compared. If check's decision differs between the
+// two, diff must find a change, and check must confirm every change that diff
+// finds.
+func (m *consistencyCase) verifyDiff() bool {
+	cut := strings.LastIndex(m.meshYAML, "---\n")
+	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {
+		return false
+	}
+	before := m.writeInput("before.yaml", m.meshYAML[:cut])
+	previous, _ := runForCheckResult(m.t, append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.request)...))
+	if previous.Decision == "" {
+		return false // without the policy, the target is unknown
+	}
+	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.For, before, m.meshFile)
+	var got struct {
+		Differences []struct {
+			Changes []struct {
+				Before, After struct{ Verdict string }
+				Flags         []string
+			}
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &got); err != nil {
+		m.reportMismatch("and diff ends with %d: %s", code, out)
+		return true
+	}
+	changes := 0
+	for _, d := range got.Differences {
+		for _, c := range d.Changes {
+			changes++
+			for file, want := range map[string]string{before: c.Before.Verdict, m.meshFile: c.After.Verdict} {
+				r, _ := runForCheckResult(m.t,
+					append([]string{"authz", "check", "-o", "json", "-f", file, "--for", m.request.For}, c.Flags...))
+				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
+					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
+					m.reportMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
+				}
+			}
+		}
+	}
+	if changes == 0 && m.portIsKnown && m.wantDecision != previous.Decision &&
+		// The input does not define that gateway.
+		!strings.Contains(m.request.ClientIdentity, "ingressgateway") {
+
+		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
+	}
+	return true
+}

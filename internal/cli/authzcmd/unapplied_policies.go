@@ -1,0 +1,99 @@
+package authzcmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// isForOtherTarget reports whether cause, the explanation in an
+// [istio.Skipped], means that the policy is simply for another target. Such
+// policies are not worth a note.
+func isForOtherTarget(cause string) bool {
+	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace",
+		"has targetRefs, so only " +
+			"waypoints and gateways enforce it"}, cause)
+}
+
+const otherTargetsReason = "targets other resources"
+
+// unappliedPolicies returns the policies, and parts of policies, that no proxy
+// on any of the paths applies. If a waypoint leaves a policy to the pods' own
+// proxies and those do not apply it either, the policy is reported as targeting
+// other resources.
+func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
+	var out []istio.Skipped
+	seen := map[istio.Skipped]bool{}
+	for i := range all {
+		for j, a := range all[i].proxies {
+			if a.checkAtProxy.evalCtx.compiledRules == nil {
+				continue
+			}
+			for _, k := range a.checkAtProxy.evalCtx.compiledRules.Skipped {
+				if (i > 0 || j > 0) && isForOtherTarget(k.Why) || appliesAtOtherProxy(all, a.checkAtProxy.evalCtx, &k) {
+					continue
+				}
+				if a.checkAtProxy.evalCtx.target.Object.Kind != "Gateway" &&
+					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
+					k.Why = otherTargetsReason
+				}
+				if !seen[k] {
+					seen[k] = true
+					out = append(out, k)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// appliesAtOtherProxy reports whether the policy k, which the proxy of s skips
+// entirely, applies at another proxy on one of the paths.
+func appliesAtOtherProxy(all []proxyPathDecision, s *evalContext, k *istio.Skipped) bool {
+	p := s.manifests.Policy(k.Namespace, k.Name)
+	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
+		return false
+	}
+	return slices.ContainsFunc(all, func(o proxyPathDecision) bool {
+		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
+			return a.checkAtProxy.evalCtx != s && a.checkAtProxy.evalCtx.target != nil &&
+				a.checkAtProxy.evalCtx.target.IsTargetedBy(p.Namespace, p.Spec)
+		})
+	})
+}
+
+// unappliedPolicyNotes returns notes about the policies that do not apply to
+// the request although the user would probably expect them to.
+func unappliedPolicyNotes(all []proxyPathDecision) []string {
+	var out []string
+	others, count := 0, map[string]int{}
+	s := all[0].proxies[0].checkAtProxy.evalCtx
+	for _, k := range unappliedPolicies(all) {
+		if isForOtherTarget(k.Why) {
+			others++
+			continue
+		}
+		if count[k.Why]++; count[k.Why] <= maxListedItems {
+			out = append(out, s.describePolicy(k.Namespace, k.Name)+": "+k.Why)
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(count)) {
+		if more := count[cause] - maxListedItems; more > 0 {
+			out = append(out,
+				fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target "+
+					"the Service or Gateway")))
+		}
+	}
+	noneApplies := !slices.ContainsFunc(all, func(o proxyPathDecision) bool {
+		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool { return len(a.checkAtProxy.evalCtx.authzChain) > 0 })
+	})
+	if others > 0 && noneApplies {
+		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)",
+			manifest.ObjectName(s.target.Object), s.otherTargetExamples(), others))
+	}
+	return out
+}

@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+)
+
+// heapFloorBytes is the size that the heap may grow to before garbage is
+// collected.
+//
+// By default, Go collects when the heap has doubled. A waypoint's live heap is
+// about 8 MB, so under load there would be about a dozen collections per
+// second, which cost a tenth of the time of a gRPC call. A floor of 32 MiB cuts
+// the number of collections to a quarter, and the process uses up to 20 MB more
+// while it is busy. For larger heaps, Go's default is appropriate.
+const heapFloorBytes = 32 << 20
+
+// enableHeapFloor keeps the garbage collector from running while the heap is
+// smaller than heapFloorBytes. The runtime supports only a percentage of the
+// live heap, so the percentage is recomputed after each collection. If GOGC is
+// set in the environment, enableHeapFloor does nothing.
+//
+// The runtime's memory limit still applies. Near that limit, the runtime
+// collects earlier than the percentage requires.
+func enableHeapFloor() {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	floor := uint64(heapFloorBytes)
+	if limit := debug.SetMemoryLimit(-1); limit > 0 {
+		// In a small container, leave most of the memory for live objects.
+		floor = min(floor, uint64(limit)/4)
+	}
+	f := &gcTuner{heapFloorBytes: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
+	}}
+	f.adjustGCPercent()
+	f.scheduleAdjust()
+}
+
+type gcTuner struct {
+	heapFloorBytes uint64
+	gcPercent      int
+	runtimeMetrics []metrics.Sample
+}
+
+const (
+	defaultGCPercent = 100 // Go's default GOGC
+	// maxGCPercent caps the GC percentage, which would otherwise be huge for a
+	// nearly empty heap.
+	maxGCPercent = 800
+)
+
+// scheduleAdjust arranges for adjustGCPercent to be called after the next
+// garbage collection, and after each later one. It uses the finalizer of an
+// unreferenced object to detect a collection.
+func (f *gcTuner) scheduleAdjust() {
+	runtime.SetFinalizer(&struct{ _ [16]byte }{}, func(any) {
+		f.adjustGCPercent()
+		f.scheduleAdjust()
+	})
+}
+
+// adjustGCPercent recomputes the GC percentage from the current live heap size.
+// It must not be called concurrently.
+func (f *gcTuner) adjustGCPercent() {
+	metrics.Read(f.runtimeMetrics)
+	percent := gcPercentForFloor(f.heapFloorBytes, f.runtimeMetrics[0].Value.Uint64(),
+		f.runtimeMetrics[1].Value.Uint64()+f.runtimeMetrics[2].Value.Uint64())
+	// SetGCPercent stops the world for some microseconds, so skip changes of
+	// 10% or less.
+	if d := percent - f.gcPercent; d*10 < -f.gcPercent || d*10 > f.gcPercent {
+		f.gcPercent = percent
+		debug.SetGCPercent(percent)
+	}
+}
+
+// gcPercentForFloor returns the GC percentage at which the heap grows to floor
+// bytes before the next collection, clamped between defaultGCPercent and
+// maxGCPercent. Since Go 1.18, the runtime lets the heap grow to live + (live +
+// roots) × percent / 100, according to the documentation of SetGCPercent.
+func gcPercentForFloor(floor, live, roots uint64) int {
+	if live >= floor {
+		return defaultGCPercent
+	}
+	// The clamped value fits in an int.
+	return int(min(max((floor-live)*100/max(live+roots, 1), defaultGCPercent), maxGCPercent))
+}

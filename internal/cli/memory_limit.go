@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"runtime/debug"
+	"time"
+)
+
+// gcLimitFraction is the fraction of the container's memory limit that becomes
+// the garbage collector's limit, as in pilot-agent. The rest is left for the
+// kernel, whose socket buffers count against the same container limit.
+const gcLimitFraction = 0.9
+
+// memoryPollInterval is how often the container's memory limit is read again,
+// because Kubernetes can resize a pod in place.
+const memoryPollInterval = 10 * time.Second
+
+// containerMemory tracks the container's memory limit and derives the garbage
+// collector's limit from it.
+type containerMemory struct {
+	readLimit func() (bytes uint64, err error)
+	log       *slog.Logger
+
+	// lastLimit is the container's most recent memory limit in bytes, or 0 if
+	// it has had no limit.
+	lastLimit uint64
+	// envLimit is the GOMEMLIMIT from the environment if that was below the
+	// container's limit, and 0 otherwise. It caps the garbage collector's
+	// limit.
+	envGoMemLimit int64
+}
+
+// setInitialLimit sets the garbage collector's memory limit at startup. It
+// keeps a GOMEMLIMIT that is below the container's limit. It overrides a
+// GOMEMLIMIT equal to the container's limit, which Istio's default pod template
+// sets, because that would leave no memory for the kernel.
+func (m *containerMemory) setInitialGCLimit() {
+	setGCLimit := debug.SetMemoryLimit(-1)
+	containerBytes, err := m.readLimit()
+	if err != nil {
+		m.log.Debug("the container has no memory limit", "error", err)
+		return
+	}
+	m.lastLimit = containerBytes
+	if setGCLimit > 0 && uint64(setGCLimit) < containerBytes {
+		m.envGoMemLimit = setGCLimit
+		return
+	}
+	debug.SetMemoryLimit(m.gcLimit(containerBytes))
+}
+
+// gcLimit returns the garbage collector's memory limit for a container whose
+// limit is container bytes.
+func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
+	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcLimitFraction)
+	if m.envGoMemLimit > 0 {
+		return min(limit, m.envGoMemLimit)
+	}
+	return limit
+}
+
+// watch polls the container's memory limit until ctx is canceled. Whenever the
+// limit changes, it calls set with the new limit for the garbage collector.
+func (m *containerMemory) watchLimit(ctx context.Context, setGCLimit func(limit int64)) {
+	t := time.NewTicker(memoryPollInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		containerBytes, err := m.readLimit()
+		if err != nil || containerBytes == m.lastLimit || containerBytes == 0 {
+			// If the limit was removed, keep the last one, which has been
+			// sufficient so far.
+			continue
+		}
+		m.log.Info("the container's memory limit has changed", "bytes", containerBytes, "before", m.lastLimit)
+		m.lastLimit = containerBytes
+		setGCLimit(m.gcLimit(containerBytes))
+	}
+}

@@ -1,0 +1,299 @@
+// Package observe reads a mesh's callers from Istio's standard metrics in
+// Prometheus. From that history, it determines whether policies are safe to
+// enforce.
+package observe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+// Options selects the namespaces and the period that [Read] queries.
+type HistoryOptions struct {
+	Namespaces []string
+	// The period ends at Now and has the length Since.
+	Now   time.Time
+	Since time.Duration
+	// Step is the query resolution and must be a whole number of seconds. It
+	// must exceed the scrape interval, because a step without a sample counts
+	// as a gap.
+	Step time.Duration
+	// Progress, if not nil, is called with the percentage read so far after
+	// each slice of the period has been queried.
+	OnProgress func(percent int)
+}
+
+const (
+	// stepsPerSlice is the initial number of steps per range query, which is
+	// one day at the default step.
+	stepsPerRangeQuery = 96
+	// maxSteps limits the length of a period, and with it the time and memory
+	// used. It is about a year at the default step.
+	maxQuerySteps = 36_000
+)
+
+// A History holds the calls and the scrape coverage that [Read] found in
+// Prometheus.
+type CallHistory struct {
+	traffic.ObservationWindow
+	Calls []traffic.ObservedCall
+
+	// Step i ends at firstStepEnd + i*step.
+	firstStepEnd time.Time
+	step         time.Duration
+	stepCount    int
+
+	edges map[traffic.CallEdge]*edgeCounts
+	// scrapedSteps records the steps in which Prometheus has a sample from a
+	// proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
+	// anyZtunnel for all ztunnels.
+	scrapedSteps map[string]timeStepSet
+}
+
+const anyZtunnel = "ztunnel"
+
+type timeStepSet []bool
+
+func (s timeStepSet) add(other timeStepSet) {
+	for i, has := range other {
+		s[i] = s[i] || has
+	}
+}
+
+type edgeCounts struct {
+	stepsWithCalls        timeStepSet
+	callCount             float64
+	anyAllowed, anyDenied bool // whether such an outcome was recorded
+}
+
+// Read queries Prometheus for the calls to the namespaces.
+func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*CallHistory, error) {
+	switch {
+	case o.Step < time.Second || o.Step%time.Second != 0:
+		return nil, fmt.Errorf("invalid step %s: must be a whole number of seconds", o.Step)
+	case o.Since < o.Step:
+		return nil, fmt.Errorf("the period (%s) is shorter than one step (%s); use a smaller --step",
+			model.Duration(o.Since), model.Duration(o.Step))
+	case o.Since/o.Step > maxQuerySteps:
+		return nil, fmt.Errorf("the period has more than %d steps; use a larger --step", maxQuerySteps)
+	}
+	// Query frontends move timestamps to a multiple of the step, which could
+	// drop the newest samples. Aligned steps pass through them unchanged.
+	endOfStep := func(t time.Time) time.Time {
+		seconds := int64(o.Step.Seconds())
+		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
+	}
+	h := &CallHistory{
+		firstStepEnd: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.CallEdge]*edgeCounts{},
+		scrapedSteps: map[string]timeStepSet{},
+	}
+	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.Step) + 1
+	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
+	queries := h.queries()
+	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
+		to := min(from+size, h.stepCount)
+		err := h.readStepRange(ctx, p, queries, from, to)
+		if errors.Is(err, errQueryTooLarge) && to-from > 1 {
+			size = (to - from) / 2
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if from = to; o.OnProgress != nil {
+			o.OnProgress(100 * to / h.stepCount)
+		}
+	}
+	h.computeCallsAndGaps()
+	return h, nil
+}
+
+func (h *CallHistory) stepEnd(step int) time.Time {
+	return h.firstStepEnd.Add(time.Duration(step) * h.step)
+}
+
+// stepAt returns the step that contains t.
+func (h *CallHistory) stepAt(t time.Time) int {
+	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.step))), 0), h.stepCount-1)
+}
+
+// A rangeQuery is a PromQL expression and the function that handles each series
+// in its result.
+type rangeQuery struct {
+	expr         string
+	handleSeries func(*model.SampleStream)
+}
+
+func (h *CallHistory) queries() (queries []rangeQuery) {
+	var names []string
+	for _, name := range h.Namespaces {
+		names = append(names, regexp.QuoteMeta(name))
+	}
+	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.step).String()
+	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, " +
+		"destination_port, " +
+		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, " +
+		"response_flags"
+	for _, metric := range []string{requestsMetric, tcpOpenedMetric, tcpClosedMetric} {
+		for _, selector := range []string{
+			`reporter="waypoint", destination_service_namespace=~` + namespaces,
+			`reporter="destination", destination_workload_namespace=~` + namespaces,
+		} {
+			// increase() misses the first increment of a series, which is the
+			// only trace of a client that called once. This query therefore
+			// yields a sample for every series that exists, and counts the
+			// whole value of a new series.
+			text := fmt.Sprintf(
+				`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
+				labels, metric+"{"+selector+"}["+step+"]", step)
+			queries = append(queries, rangeQuery{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
+		}
+	}
+	// Older scrape configurations use the labels kubernetes_namespace and
+	// kubernetes_pod_name.
+	text := fmt.Sprintf(
+		`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
+			`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
+			`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
+	return append(queries, rangeQuery{text, h.addProxySamples})
+}
+
+const (
+	requestsMetric  = "istio_requests_total"
+	tcpOpenedMetric = "istio_tcp_connections_opened_total"
+	tcpClosedMetric = "istio_tcp_connections_closed_total"
+)
+
+// readSlice runs queries for the steps in [from, to) and adds the results to h.
+// It records nothing unless every query succeeds, so it can be retried.
+func (h *CallHistory) readStepRange(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
+	results := make([]model.Matrix, len(queries))
+	var warnings []string
+	for i, q := range queries {
+		result, more, err := p.queryRange(ctx, q.expr, h.stepEnd(from), h.stepEnd(to-1), h.step)
+		if err != nil {
+			return err
+		}
+		results[i], warnings = result, append(warnings, more...)
+	}
+	for i, result := range results {
+		for _, series := range result {
+			if series != nil {
+				queries[i].handleSeries(series)
+			}
+		}
+	}
+	h.Warnings = slices.Compact(slices.Sorted(slices.Values(append(h.Warnings, warnings...))))
+	return nil
+}
+
+// labelValue returns the value of the named label of s. It returns "" for
+// "unknown", which Istio writes for a missing value.
+func labelValue(s *model.SampleStream, name model.LabelName) string {
+	if value := string(s.Metric[name]); value != "unknown" {
+		return value
+	}
+	return ""
+}
+
+func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
+	e := traffic.CallEdge{
+		Reporter: labelValue(s, "reporter"), Protocol: "tcp",
+		ClientIdentity: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
+		Namespace:      labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
+	}
+	if metric == requestsMetric {
+		e.Protocol = "http"
+	}
+	if name := labelValue(s, "source_workload"); e.ClientIdentity == "" && name != "" {
+		e.SourceWorkload = labelValue(s, "source_workload_namespace") + "/" + name
+	}
+	if e.Reporter == traffic.ReporterDestination {
+		e.Namespace, e.Workload = labelValue(s, "destination_workload_namespace"), labelValue(s, "destination_workload")
+	}
+	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
+		e.Port = uint16(port)
+	}
+	c := h.edges[e]
+	if c == nil {
+		c = &edgeCounts{stepsWithCalls: make(timeStepSet, h.stepCount)}
+		h.edges[e] = c
+	}
+	// ztunnel can count a connection as opened before it applies its policies,
+	// so the outcome of a connection is known only once it is closed.
+	denied := labelValue(s, "response_code") == "403" || labelValue(s, "response_flags") == "DENY"
+	c.anyDenied = c.anyDenied || denied
+	c.anyAllowed = c.anyAllowed || !denied && metric != tcpOpenedMetric
+	for _, sample := range s.Values {
+		c.stepsWithCalls[h.stepAt(sample.Timestamp.Time())] = true
+		if metric != tcpClosedMetric && sample.Value > 0 {
+			c.callCount += float64(sample.Value)
+		}
+	}
+}
+
+func (h *CallHistory) addProxySamples(s *model.SampleStream) {
+	name := anyZtunnel
+	if labelValue(s, "component") != anyZtunnel {
+		// A Deployment's pods are named NAME-HASH-SUFFIX.
+		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
+		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
+			strings.Join(parts[:max(len(parts)-2, 1)], "-")
+	}
+	if h.scrapedSteps[name] == nil {
+		h.scrapedSteps[name] = make(timeStepSet, h.stepCount)
+	}
+	for _, sample := range s.Values {
+		h.scrapedSteps[name][h.stepAt(sample.Timestamp.Time())] = true
+	}
+}
+
+func (h *CallHistory) computeCallsAndGaps() {
+	scraped := make(timeStepSet, h.stepCount)
+	for steps := range maps.Values(h.scrapedSteps) {
+		scraped.add(steps)
+	}
+	for e, c := range h.edges {
+		scraped.add(c.stepsWithCalls)
+		h.Calls = append(h.Calls, traffic.ObservedCall{
+			CallEdge: e, Denied: c.anyDenied && !c.anyAllowed, Count: int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
+			FirstSeen: h.stepEnd(slices.Index(c.stepsWithCalls, true)),
+		})
+	}
+	slices.SortFunc(h.Calls, func(a, b traffic.ObservedCall) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
+			cmp.Compare(b.Reporter, a.Reporter),
+			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.ClientIdentity, b.ClientIdentity),
+			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
+			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
+	})
+	h.Gaps = h.scrapeGaps(scraped, 0)
+}
+
+// gaps returns the periods without a sample in scraped, starting at step from.
+// The last step has only just begun, so it is never a gap.
+func (h *CallHistory) scrapeGaps(scraped timeStepSet, from int) (gaps []traffic.Period) {
+	for i := from; i < h.stepCount-1; i++ {
+		switch {
+		case scraped[i]:
+		case i > from && !scraped[i-1]:
+			gaps[len(gaps)-1].End = h.stepEnd(i)
+		default:
+			gaps = append(gaps, traffic.Period{Start: h.stepEnd(i - 1), End: h.stepEnd(i)})
+		}
+	}
+	return gaps
+}

@@ -1,0 +1,298 @@
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+// A Status indicates whether a Service's policies are safe to enforce.
+type ReadinessStatus string
+
+// These are the possible statuses. NotYet, which means that there is evidence
+// against enforcement, takes precedence over CannotTell, which means that
+// evidence is missing.
+const (
+	Ready        ReadinessStatus = "READY"
+	NotReadyYet  ReadinessStatus = "NOT YET"
+	Undetermined ReadinessStatus = "CANNOT TELL"
+)
+
+// A Result is the readiness of one Service or ServiceEntry, or of a workload
+// that is called directly.
+type ReadinessResult struct {
+	Target string          `json:"for"`
+	Status ReadinessStatus `json:"status"`
+	// Callers is the number of client identities that the policies allow.
+	AllowedCallerCount int              `json:"callers"`
+	Reasons            []NotReadyReason `json:"reasons"`
+}
+
+// A Reason explains why a Service is not ready.
+type NotReadyReason struct {
+	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
+	// incomplete.
+	Kind    string `json:"kind"`
+	Message string `json:"message"`
+}
+
+// A Check evaluates policies against the calls in a [History] to determine
+// whether they are safe to enforce.
+type ReadinessCheck struct {
+	// Policies are the policies to evaluate. They must not have dry-run
+	// annotations; see [EnforceAll].
+	Policies *traffic.Replayer
+	// StableFor is how long the history must be free of gaps and new callers.
+	StableFor time.Duration
+	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
+	// treated as potential callers.
+	IgnoreCronJobs []string
+}
+
+// EnforceAll removes the dry-run annotation from every policy in set. It must
+// be called before the policies are evaluated.
+func RemoveDryRunAnnotations(set *manifest.Set) {
+	for i := range set.Policies {
+		p := &set.Policies[i]
+		p.Annotations = maps.Clone(p.Annotations)
+		delete(p.Annotations, istio.DryRun)
+	}
+}
+
+// Namespaces returns the namespaces whose metrics a [Check] of set needs.
+func NamespacesToQuery(set *manifest.Set) []string {
+	all := map[string]bool{}
+	for _, s := range set.Mesh.Services {
+		if all[s.Namespace] = true; s.Waypoint != nil {
+			all[s.Waypoint.Namespace] = true
+		}
+	}
+	for _, p := range set.Policies {
+		all[p.Namespace] = true
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+// A destination collects the observed calls to one Service or workload, and its
+// result.
+type callDestination struct {
+	*ReadinessResult
+	object istio.Object
+	calls  []*traffic.ObservedCall
+}
+
+func (s *callDestination) addReason(kind, format string, args ...any) {
+	reason := NotReadyReason{kind, fmt.Sprintf(format, args...)}
+	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
+		s.Reasons = append(s.Reasons, reason)
+	}
+	if kind == "denied" || kind == "new-caller" {
+		s.Status = NotReadyYet
+	} else if s.Status == Ready {
+		s.Status = Undetermined
+	}
+}
+
+// Run returns a result for every destination to which a policy applies, and the
+// names of the destinations that have no policy.
+func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprotected []string) {
+	set := c.Policies.Set
+	subjects := map[string]*callDestination{}
+	get := func(o istio.Object) *callDestination {
+		name := manifest.ObjectName(o)
+		if subjects[name] == nil {
+			subjects[name] = &callDestination{ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}}, object: o}
+		}
+		return subjects[name]
+	}
+	for _, s := range set.Mesh.Services {
+		if !set.IsGateway(s.Namespace, s.Selector) {
+			get(s.Object)
+		}
+	}
+	for _, o := range set.Targets() {
+		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
+			get(o)
+		}
+	}
+	for i := range h.Calls {
+		call := &h.Calls[i]
+		o, ok := call.ToLogEntry().Destination(set)
+		if !ok {
+			o = istio.Object{Kind: "Workload", Namespace: call.Namespace, Name: call.Workload}
+		}
+		if o.Name == "" {
+			o = istio.Object{Kind: "Host", Namespace: call.Namespace, Name: call.Service}
+		}
+		s := get(o)
+		s.calls = append(s.calls, call)
+	}
+	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
+		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
+			cronRunsWithin(job.Schedule, c.StableFor, h.End)
+	})
+	for _, name := range slices.Sorted(maps.Keys(subjects)) {
+		s := subjects[name]
+		enforcers, err := c.enforcingProxies(s.object)
+		if err != nil {
+			s.addReason("undecided",
+				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
+		} else if len(enforcers) == 0 {
+			unprotected = append(unprotected, name)
+			continue
+		} else {
+			c.checkCalls(s, h, c.checkGaps(s, h, enforcers))
+			c.checkCronJobs(s, slow)
+		}
+		for _, warning := range h.Warnings {
+			s.addReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+		}
+		results = append(results, *s.ReadinessResult)
+	}
+	return results, unprotected
+}
+
+// enforcingProxies returns the proxies on the paths to o that enforce at least
+// one policy.
+func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
+	set := c.Policies.Set
+	plan, err := proxypath.Find(set, proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, DefaultPodMode: c.Policies.DefaultPodMode,
+		SkipNameCheck: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range plan.Paths {
+		for _, p := range w.Proxies {
+			rules, err := istio.Compile(set.PoliciesFor(&p.Target.Target), p.Target.Target)
+			if err != nil {
+				return nil, err
+			}
+			if rules.Allow.Enforced != nil || rules.Deny.Enforced != nil || len(rules.Custom) > 0 {
+				proxies = append(proxies, p)
+			}
+		}
+	}
+	return proxies, nil
+}
+
+// checkGaps adds a reason to s for the periods in which Prometheus has no
+// sample from an enforcing proxy. It returns the first step by which every such
+// proxy had been scraped.
+func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers []proxypath.Proxy) (firstScraped int) {
+	scraped := map[string]timeStepSet{}
+	for _, p := range enforcers {
+		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, anyZtunnel
+		if p.Enforcer != istio.ByZtunnel {
+			proxy = p.Object.Namespace + "/" + p.Object.Name
+		}
+		if p.Enforcer == istio.ByWaypoint {
+			name, reporter = "the waypoint", traffic.ReporterWaypoint
+		}
+		if scraped[name] == nil {
+			scraped[name] = make(timeStepSet, h.stepCount)
+		}
+		scraped[name].add(h.scrapedSteps[proxy])
+		for _, call := range s.calls {
+			if call.Reporter == reporter {
+				scraped[name].add(h.edges[call.CallEdge].stepsWithCalls)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(scraped)) {
+		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
+		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.StableFor))); {
+		case !slices.Contains(scraped[name], true):
+			s.addReason("gap", "Prometheus has no metrics from %s", name)
+		case len(gaps) == 1:
+			s.addReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+		case len(gaps) > 1:
+			s.addReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+				len(gaps), gaps[len(gaps)-1])
+		}
+	}
+	return firstScraped
+}
+
+func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScraped int) {
+	set := c.Policies.Set
+	firstSeen := map[string]time.Time{}
+	received := false
+	for _, call := range s.calls {
+		if call.Denied {
+			// This call is already denied, so enforcing the policies cannot
+			// break it.
+			continue
+		}
+		received = true
+		e, client := call.ToLogEntry(), call.ClientIdentity
+		if client == "" {
+			client = cmp.Or(call.SourceWorkload, "a client") + " without an identity"
+		}
+		from := client
+		if target, _ := e.Target(set); target.Kind == "Workload" {
+			from += " to the pods' own addresses"
+		}
+		switch decision, err := c.Policies.Decide(e); {
+		case err != nil:
+			s.addReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
+		case decision.Decision == traffic.Denied:
+			s.addReason("denied", "calls from %s would be denied", from)
+		case decision.Decision == traffic.Unknown:
+			s.addReason("undecided",
+				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
+					"log instead", from, decision.Explain())
+		case decision.Provider != "":
+			s.addReason("undecided", "the decision for calls from %s depends on extension provider %q", from,
+				decision.Provider)
+		default:
+			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil &&
+				e.HasClientIdentity(set.WaypointPrincipal(*svc.Waypoint)) {
+				continue // The waypoint reports the real clients.
+			}
+			if first, ok := firstSeen[client]; !ok || call.FirstSeen.Before(first) {
+				firstSeen[client] = call.FirstSeen
+			}
+		}
+	}
+	if !received {
+		s.addReason("no-traffic", "no traffic was observed")
+	}
+	s.AllowedCallerCount = len(firstSeen)
+	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
+		// A caller that appears in the first step with data may have been
+		// calling for much longer.
+		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
+			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
+				model.Duration(c.StableFor))
+		}
+	}
+}
+
+// checkCronJobs adds a reason to s for each of jobs that the policies might not
+// allow. These jobs run so rarely that the history may not include their calls.
+func (c *ReadinessCheck) checkCronJobs(s *callDestination, jobs []manifest.CronJob) {
+	policies := *c.Policies
+	policies.TargetOptions.TargetName = s.Target
+	for _, job := range jobs {
+		call := traffic.ObservedCall{
+			CallEdge: traffic.CallEdge{ClientIdentity: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1,
+		}
+		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
+			s.addReason("cronjob",
+				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
+					"Service, pass --ignore-cronjob %[1]s/%[2]s",
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
+		}
+	}
+}

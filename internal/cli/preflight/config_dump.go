@@ -1,0 +1,318 @@
+package preflight
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// MaxDumpBytes is the size limit for a config_dump. A dump with ten thousand
+// services and their endpoints is about 200 MB.
+const MaxDumpBytes = 1 << 30
+
+// A Dump holds the node and the istiod-provided resources of an Envoy
+// config_dump.
+type ConfigDump struct {
+	Node      *corev3.Node
+	Resources config.Resources
+	// sourceObjects lists the user's Kubernetes objects that istiod names in
+	// each resource or filter chain.
+	sourceObjects map[resourceOrChainID][]string
+	// unknownFieldErrors has the decoding errors for fields and types that are
+	// newer than this binary.
+	unknownFieldErrors []string
+}
+
+// A resourcePart identifies an xDS resource, or one filter chain of a listener.
+type resourceOrChainID struct{ typeURL, name, chain string }
+
+// A dumpSection is one element of a config_dump's "configs" list. It has the
+// fields of all section types that this package reads.
+type dumpSection struct {
+	Type      string `json:"@type"`
+	Bootstrap struct {
+		Node json.RawMessage `json:"node"`
+	} `json:"bootstrap"`
+	Listeners []struct {
+		Active  listenerState `json:"active_state"`
+		Warming listenerState `json:"warming_state"`
+	} `json:"dynamic_listeners"`
+	Clusters        []clusterState `json:"dynamic_active_clusters"`
+	WarmingClusters []clusterState `json:"dynamic_warming_clusters"`
+	Endpoints       []struct {
+		Config json.RawMessage `json:"endpoint_config"`
+	} `json:"dynamic_endpoint_configs"`
+	Routes []struct {
+		Config json.RawMessage `json:"route_config"`
+	} `json:"dynamic_route_configs"`
+	Extensions []struct {
+		Filter json.RawMessage `json:"ecds_filter"`
+	} `json:"ecds_filters"`
+}
+
+type listenerState struct {
+	Listener json.RawMessage `json:"listener"`
+}
+
+type clusterState struct {
+	Cluster json.RawMessage `json:"cluster"`
+}
+
+// defaultNodeID is the node ID for a dump that has no bootstrap section. The
+// compiled configuration does not depend on the ID.
+const defaultNodeID = "waypoint~127.0.0.1~waypoint.default~default.svc.cluster.local"
+
+// Read parses a config_dump in JSON or YAML, as produced by Envoy's admin port
+// or by "istioctl proxy-config all".
+func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
+	data, err := io.ReadAll(io.LimitReader(r, MaxDumpBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(data) > MaxDumpBytes {
+		return nil, fmt.Errorf("is larger than %d MB", MaxDumpBytes>>20)
+	}
+	if data, err = manifest.DecodeText(data); err != nil {
+		return nil, err
+	}
+	if data = bytes.TrimSpace(data); len(data) > 0 && data[0] != '{' {
+		if data, err = yaml.YAMLToJSON(data); err != nil {
+			return nil, fmt.Errorf("is not valid JSON or YAML: %w", err)
+		}
+	}
+	var all struct {
+		Configs []dumpSection `json:"configs"`
+	}
+	if err := json.Unmarshal(data, &all); err != nil {
+		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
+	}
+	d := &ConfigDump{Node: &corev3.Node{}, sourceObjects: map[resourceOrChainID][]string{}}
+	for i := range all.Configs {
+		if err := d.readSection(&all.Configs[i]); err != nil {
+			return nil, err
+		}
+	}
+	if d.Node.GetId() == "" {
+		d.Node.Id = defaultNodeID
+	}
+	if len(d.Resources.Listeners) == 0 {
+		return nil, errors.New("contains no listeners from istiod; expected a waypoint's config_dump, as printed by " +
+			"\"istioctl proxy-config all POD -o json\"")
+	}
+	return d, nil
+}
+
+func (d *ConfigDump) readSection(s *dumpSection) error {
+	var errs []error
+	switch _, kind, _ := strings.Cut(s.Type, "envoy.admin.v3."); kind {
+	case "BootstrapConfigDump":
+		return d.decodeMessage(s.Bootstrap.Node, d.Node)
+	case "ListenersConfigDump":
+		for _, l := range s.Listeners {
+			errs = append(errs, d.addResource(config.TypeListener, l.Active.Listener),
+				d.addResource(config.TypeListener, l.Warming.Listener)) // warming replaces active
+		}
+	case "ClustersConfigDump":
+		for _, c := range slices.Concat(s.Clusters, s.WarmingClusters) { // warming replaces active
+			errs = append(errs, d.addResource(config.TypeCluster, c.Cluster))
+		}
+	case "EndpointsConfigDump":
+		for _, e := range s.Endpoints {
+			errs = append(errs, d.addResource(config.TypeEndpoint, e.Config))
+		}
+	case "RoutesConfigDump":
+		for _, r := range s.Routes {
+			errs = append(errs, d.addResource(config.TypeRoute, r.Config))
+		}
+	case "EcdsConfigDump":
+		for _, e := range s.Extensions {
+			errs = append(errs, d.addResource(config.TypeExtension, e.Filter))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// addResource decodes raw and adds the resource to d. It ignores an empty raw,
+// which is the case for a listener that has no active or no warming state.
+func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
+	if len(raw) == 0 {
+		return nil
+	}
+	m := config.NewMessage(typeURL)
+	if err := d.decodeMessage(raw, m); err != nil {
+		return err
+	}
+	wire, err := proto.Marshal(m)
+	if err != nil {
+		return err
+	}
+	name := resourceName(m)
+	d.Resources.ByType(typeURL, true)[name] = config.Resource{Raw: wire}
+	d.recordSourceObjects(typeURL, name, raw)
+	return nil
+}
+
+func resourceName(m proto.Message) string {
+	fields := m.ProtoReflect().Descriptor().Fields()
+	for _, n := range []protoreflect.Name{"name", "cluster_name"} {
+		if f := fields.ByName(n); f != nil {
+			return m.ProtoReflect().Get(f).String()
+		}
+	}
+	return ""
+}
+
+// leadingTypeField matches the "@type" key that precedes a resource's fields in
+// a config_dump.
+var leadingTypeField = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
+
+// decodeMessage decodes the JSON in raw into a message. An extension of an
+// unknown type is decoded without its fields, and the compiler later decides
+// how to treat it. If Envoy's messages are newer than this binary, the unknown
+// fields are recorded in d and the rest is decoded.
+func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) error {
+	if len(raw) == 0 {
+		return nil
+	}
+	raw = leadingTypeField.ReplaceAll(raw, []byte("{"))
+	if protojson.Unmarshal(raw, into) == nil {
+		return nil
+	}
+	raw, err := stripUnknownTypes(raw)
+	if err != nil {
+		return err
+	}
+	resolver := lenientResolver{protoregistry.GlobalTypes}
+	proto.Reset(into)
+	strictErr := protojson.UnmarshalOptions{Resolver: resolver}.Unmarshal(raw, into)
+	if strictErr == nil {
+		return nil
+	}
+	proto.Reset(into)
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: resolver}).Unmarshal(raw, into); err != nil {
+		return fmt.Errorf("is not a valid Envoy config_dump: %w", err)
+	}
+	if text := strictErr.Error(); !slices.Contains(d.unknownFieldErrors, text) {
+		d.unknownFieldErrors = append(d.unknownFieldErrors, text)
+	}
+	return nil
+}
+
+// stripUnknownTypes returns raw with all fields except "@type" removed from
+// every message whose type is unknown.
+func stripUnknownTypes(raw []byte) ([]byte, error) {
+	var tree any
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.UseNumber()
+	if err := decoder.Decode(&tree); err != nil {
+		return nil, err
+	}
+	var walk func(any)
+	walk = func(v any) {
+		switch v := v.(type) {
+		case []any:
+			for _, e := range v {
+				walk(e)
+			}
+		case map[string]any:
+			url, typed := v["@type"].(string)
+			if _, err := protoregistry.GlobalTypes.FindMessageByURL(url); typed && err != nil {
+				clear(v)
+				v["@type"] = url
+				return
+			}
+			for _, e := range v {
+				walk(e)
+			}
+		}
+	}
+	walk(tree)
+	return json.Marshal(tree)
+}
+
+// A lenientResolver is a protobuf type resolver that treats each unknown type
+// as a message without fields.
+type lenientResolver struct{ *protoregistry.Types }
+
+// FindMessageByURL returns the message type for url, or an empty message type
+// if url is unknown.
+func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	t, err := a.Types.FindMessageByURL(url)
+	if errors.Is(err, protoregistry.NotFound) {
+		return dynamicpb.NewMessageType((&emptypb.Empty{}).ProtoReflect().Descriptor()), nil
+	}
+	return t, err
+}
+
+// recordSourceObjects records the Kubernetes objects from which a resource was
+// generated. For a listener, it records them per filter chain.
+func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessage) {
+	var l struct {
+		Chains []json.RawMessage `json:"filter_chains"`
+	}
+	if typeURL != config.TypeListener || json.Unmarshal(raw, &l) != nil {
+		d.sourceObjects[resourceOrChainID{typeURL, name, ""}] = findSourceObjects(raw)
+		return
+	}
+	for _, c := range l.Chains {
+		var named struct {
+			Name string `json:"name"`
+		}
+		if json.Unmarshal(c, &named) == nil {
+			d.sourceObjects[resourceOrChainID{typeURL, name, named.Name}] = findSourceObjects(c)
+		}
+	}
+}
+
+// sourceObjectPattern matches istiod's references to the Kubernetes objects
+// that it translated: API paths in metadata, and policy names in RBAC rule
+// names.
+var sourceObjectPattern = regexp.MustCompile(
+	`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
+
+func findSourceObjects(raw []byte) (out []string) {
+	for _, m := range sourceObjectPattern.FindAllSubmatch(raw, -1) {
+		o := fmt.Sprintf("AuthorizationPolicy %s/%s", m[4], m[5])
+		if len(m[2]) > 0 {
+			o = sourceObjectName(string(m[2]), string(m[1]), string(m[3]))
+		}
+		if !slices.Contains(out, o) {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// sourceObjectName returns the user-facing name of the object that istiod
+// refers to as /namespaces/NAMESPACE/KIND/NAME. istiod translates a Gateway API
+// route to a VirtualService whose name starts with the route's name, so that
+// name is mapped back to the route.
+func sourceObjectName(kind, namespace, name string) string {
+	kinds := map[string]string{"virtual-service": "VirtualService", "destination-rule": "DestinationRule"}
+	if rest, made := strings.CutSuffix(name, "~istio-autogenerated-k8s-gateway"); made {
+		kinds = map[string]string{"virtual-service": "HTTPRoute", "destination-rule": "Gateway API policy for"}
+		name, _, _ = strings.Cut(rest, "~")
+	}
+	if k := kinds[kind]; k != "" {
+		kind = k
+	}
+	return kind + " " + namespace + "/" + name
+}

@@ -1,0 +1,181 @@
+package replicas
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+// counterTotals accumulates the increases of all replicas' counters. A sum of
+// their current values would decrease whenever a replica exits.
+type counterTotals struct {
+	startTime time.Time
+	// baselineTaken is set after the first sample of the initial replicas. The
+	// route counts in that sample date from another client's session and serve
+	// only as a baseline.
+	baselineTaken        bool
+	routes               map[metrics.RouteKey]*routeTotals
+	policies             map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
+	failures             map[failureKey]diagnosis.FailureCount
+	causes               map[failures.Cause]string
+	callers              map[metrics.CallerKey]metrics.CallerCounts
+	applicationResponses map[failureKey]diagnosis.FailureCount
+}
+
+type routeTotals struct {
+	requests, errors, denied uint64
+	durationHistogram        map[uint64]uint64 // by bucket bound, which all replicas share
+}
+
+type failureKey struct {
+	cause                       failures.Cause
+	cluster, service, route, id string
+}
+
+func newFailureKey(f *diagnosis.FailureCount) failureKey {
+	return failureKey{f.Cause, f.Cluster, f.Service, f.Route, f.GroupID}
+}
+
+func newCounterTotals() *counterTotals {
+	return &counterTotals{
+		startTime: time.Now(), routes: map[metrics.RouteKey]*routeTotals{},
+		policies: map[admin.PolicyDecisionCount]uint64{},
+		failures: map[failureKey]diagnosis.FailureCount{}, causes: map[failures.Cause]string{},
+		callers:              map[metrics.CallerKey]metrics.CallerCounts{},
+		applicationResponses: map[failureKey]diagnosis.FailureCount{},
+	}
+}
+
+// counterIncrease returns how much a counter has grown from before to now. If
+// the counter was reset, it returns now.
+func counterIncrease(before, now uint64) uint64 {
+	if now < before {
+		return now
+	}
+	return now - before
+}
+
+// add adds the increase between two samples of one replica.
+func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
+	if t.baselineTaken {
+		t.addRoutes(before, now)
+		t.addCallers(before, now)
+	}
+	decisions := map[admin.PolicyDecisionCount]uint64{}
+	for _, p := range before.Policies {
+		n := p.Decisions
+		p.Decisions = 0
+		decisions[p] = n
+	}
+	for _, p := range now.Policies {
+		n := p.Decisions
+		p.Decisions = 0
+		t.policies[p] += counterIncrease(decisions[p], n)
+	}
+	addFailures(t.failures, before.Failures, now.Failures)
+	addFailures(t.applicationResponses, before.ApplicationResponses, now.ApplicationResponses)
+	maps.Copy(t.causes, now.CauseDescriptions)
+}
+
+// addFailures adds the increase from before to now to totals, which keeps the
+// latest example of each failure.
+func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
+	previous := map[failureKey]uint64{}
+	for i := range before {
+		previous[newFailureKey(&before[i])] = before[i].Count
+	}
+	for _, f := range now {
+		key := newFailureKey(&f)
+		total, known := totals[key]
+		count := total.Count + counterIncrease(previous[key], f.Count)
+		if !known || f.LastSeen.After(total.LastSeen) {
+			total = f
+		}
+		total.Count = count
+		totals[key] = total
+	}
+}
+
+func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
+	previous := map[metrics.CallerKey]metrics.CallerCounts{}
+	// Otherwise the proxy has restarted the count.
+	if before.CountingSince.Equal(now.CountingSince) {
+		for _, c := range before.Callers {
+			previous[c.CallerKey] = c
+		}
+	}
+	for _, c := range now.Callers {
+		old, total := previous[c.CallerKey], t.callers[c.CallerKey]
+		c.Requests = total.Requests + counterIncrease(old.Requests, c.Requests)
+		c.Errors = total.Errors + counterIncrease(old.Errors, c.Errors)
+		c.Denied = total.Denied + counterIncrease(old.Denied, c.Denied)
+		t.callers[c.CallerKey] = c
+	}
+}
+
+func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
+	previous := map[metrics.RouteKey]metrics.RouteCounts{}
+	// Otherwise the proxy has restarted the count.
+	if before.CountingSince.Equal(now.CountingSince) {
+		for _, r := range before.Routes {
+			previous[r.RouteKey] = r
+		}
+	}
+	for _, r := range now.Routes {
+		old, total := previous[r.RouteKey], t.routes[r.RouteKey]
+		if total == nil {
+			total = &routeTotals{durationHistogram: map[uint64]uint64{}}
+			t.routes[r.RouteKey] = total
+		}
+		total.requests += counterIncrease(old.Requests, r.Requests)
+		total.errors += counterIncrease(old.Errors, r.Errors)
+		total.denied += counterIncrease(old.Denied, r.Denied)
+		buckets := map[uint64]uint64{}
+		for _, d := range old.Durations {
+			buckets[d.Micros] = d.Count
+		}
+		for _, d := range r.Durations {
+			total.durationHistogram[d.Micros] += counterIncrease(buckets[d.Micros], d.Count)
+		}
+	}
+}
+
+// snapshot returns a copy of the totals in a stable order.
+func (t *counterTotals) snapshot() *admin.TopSnapshot {
+	out := &admin.TopSnapshot{
+		CountingSince: t.startTime, Routes: []metrics.RouteCounts{}, Policies: []admin.PolicyDecisionCount{},
+		Failures: slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failures)), CauseDescriptions: maps.Clone(t.causes),
+	}
+	for key, total := range t.routes {
+		r := metrics.RouteCounts{RouteKey: key, Requests: total.requests, Errors: total.errors, Denied: total.denied}
+		for _, bound := range slices.Sorted(maps.Keys(total.durationHistogram)) {
+			r.Durations = append(r.Durations, metrics.DurationCount{Micros: bound, Count: total.durationHistogram[bound]})
+		}
+		out.Routes = append(out.Routes, r)
+	}
+	for p, n := range t.policies {
+		p.Decisions = n
+		out.Policies = append(out.Policies, p)
+	}
+	slices.SortFunc(out.Routes, func(a, b metrics.RouteCounts) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route),
+			cmp.Compare(a.Backend, b.Backend))
+	})
+	slices.SortFunc(out.Policies, func(a, b admin.PolicyDecisionCount) int {
+		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
+			cmp.Compare(a.Result, b.Result), cmp.Compare(a.Enforcement, b.Enforcement))
+	})
+	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastSeen.Compare(a.LastSeen) }
+	slices.SortFunc(out.Failures, latestFirst)
+	out.ApplicationResponses = slices.SortedFunc(maps.Values(t.applicationResponses), latestFirst)
+	out.Callers = slices.SortedFunc(maps.Values(t.callers), func(a, b metrics.CallerCounts) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
+	})
+	return out
+}

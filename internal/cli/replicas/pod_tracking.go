@@ -1,0 +1,77 @@
+package replicas
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+const (
+	// relistInterval is how often pods are listed if they cannot be watched.
+	relistInterval = 2 * time.Second
+	// watchDuration limits how long one watch runs. The list that follows each
+	// watch removes any pod that was deleted between the previous list and the
+	// start of the watch.
+	watchDuration = time.Minute
+)
+
+// trackPods keeps the set in sync with the cluster until ctx is canceled,
+// starting from the given pods.
+func (s *Set) trackPods(ctx context.Context, pods []Pod) {
+	for mayWatch := true; ctx.Err() == nil; {
+		next := time.Now().Add(relistInterval)
+		if mayWatch {
+			mayWatch = !kubectl.IsForbidden(s.watchPods(ctx, pods))
+		}
+		if !sleep(ctx, time.Until(next)) {
+			return
+		}
+		var err error
+		for {
+			pods, err = ListPods(ctx, s.kubectl, s.namespace, s.gateway)
+			s.mu.Lock()
+			s.podListErr = err
+			s.mu.Unlock()
+			if err == nil {
+				break
+			}
+			if !sleep(ctx, relistInterval) {
+				return
+			}
+		}
+		s.updateReplicas(ctx, pods)
+	}
+}
+
+// watchPods applies pod events to the set as they arrive. Polling would be too
+// slow, because a new pod receives traffic about a second after it starts.
+func (s *Set) watchPods(ctx context.Context, pods []Pod) error {
+	limited, cancel := context.WithTimeout(ctx, watchDuration)
+	defer cancel()
+	var pending []byte
+	return s.kubectl.Stream(limited, func(line string) {
+		// An event is one line, or indented JSON whose last line is "}".
+		if pending = append(pending, line...); strings.HasPrefix(line, " ") || !strings.HasSuffix(line, "}") {
+			return
+		}
+		var event struct {
+			Type   string `json:"type"`
+			Object Pod    `json:"object"`
+		}
+		err := json.Unmarshal(pending, &event)
+		if pending = nil; err != nil || event.Object.Name() == "" {
+			cancel() // Fall back to a list.
+			return
+		}
+		pods = slices.DeleteFunc(pods, func(p Pod) bool { return p.Name() == event.Object.Name() })
+		if event.Type != "DELETED" && !event.Object.Finished() {
+			pods = append(pods, event.Object)
+		}
+		s.updateReplicas(ctx, pods)
+	}, "get", "pods", "-n", s.namespace, "-l", GatewayLabel+"="+s.gateway, "--watch", "--output-watch-events",
+		"-o", "json")
+}

@@ -1,0 +1,128 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// podTemplatePaths are the paths at which the owners of pods keep the pods'
+// metadata. Operators have custom resources, but many of those have a template
+// like a Deployment's.
+var podTemplatePaths = [][]string{
+	// Deployment, StatefulSet, DaemonSet and Argo Rollout keep it here.
+	{"spec", "template", "metadata"},
+	{"spec", "jobTemplate", "spec", "template", "metadata"}, // CronJob
+	{"spec", "podTemplate", "metadata"},
+	{"spec", "podMetadata"}, // Prometheus operator
+}
+
+// labelPods returns the steps that set the waypoint label in the templates of
+// pods. If waypoint is empty, the steps remove the label or restore its
+// previous value.
+func (f *NamespaceState) podLabelSteps(pods []*kubeObject, waypoint string) (steps []Step, notes []string, err error) {
+	done := map[string]bool{}
+	for _, p := range pods {
+		labels := jsonObject{useWaypointLabel: waypoint}
+		meta := jsonObject{"labels": labels}
+		own, named := p.Metadata.Labels[useWaypointLabel]
+		_, kept := p.Metadata.Annotations[previousWaypointAnnotation]
+		switch {
+		case waypoint == "":
+			if labels[useWaypointLabel] = previousWaypointLabel(p); kept {
+				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
+			}
+		case named && own != waypoint && !kept:
+			meta["annotations"] = jsonObject{previousWaypointAnnotation: own}
+		}
+		templateOwner, path, err := f.findPodTemplate(p)
+		if err != nil {
+			return nil, nil, err
+		}
+		if key := templateOwner.Kind + templateOwner.Metadata.Name; done[key] {
+			continue
+		} else if done[key] = true; templateOwner.Kind == "Job" {
+			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable",
+				templateOwner.Metadata.Name))
+			continue
+		}
+		steps = append(steps, patchStep(templateOwner, nestJSONUnderPath(path, meta)))
+	}
+	return steps, notes, nil
+}
+
+func nestJSONUnderPath(path []string, value jsonObject) jsonObject {
+	for _, field := range slices.Backward(path) {
+		value = jsonObject{field: value}
+	}
+	return value
+}
+
+// findPodTemplate returns the object that defines the labels of pod, and the
+// path to the pod metadata within it. That object is the outermost owner, or
+// the pod itself if it has no owner. A change to an inner owner would be
+// reverted by its controller.
+func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
+	at := pod
+	for {
+		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool {
+			return o.Controller || len(at.Metadata.Owners) == 1
+		})
+		if i < 0 {
+			break
+		}
+		o := at.Metadata.Owners[i]
+		if o.Kind == "Node" {
+			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node",
+				pod.Metadata.Name) //nolint:staticcheck // capitalized because Pod is a kind
+		}
+		if at, err = f.getObject(ownerResourceName(o), o.Name); err != nil {
+			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
+		}
+	}
+	if at == pod {
+		return pod, []string{"metadata"}, nil
+	}
+	var all jsonObject
+	if err := json.Unmarshal(at.raw, &all); err != nil {
+		return nil, nil, err
+	}
+	// An Argo Rollout that uses a Deployment's template.
+	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok {
+		name, _ := ref["name"].(string)
+		kind, _ := ref["kind"].(string)
+		if at, err = f.getObject(strings.ToLower(kind), name); err != nil {
+			return nil, nil, err
+		}
+		return at, podTemplatePaths[0], nil
+	}
+	for _, path := range podTemplatePaths {
+		if parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject); ok &&
+			(len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
+			return at, path, nil
+		}
+	}
+	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and "+
+		"run the command again with --for=service",
+		at.Kind, at.Metadata.Name, useWaypointLabel)
+}
+
+// ownerResourceName returns the resource name that kubectl accepts for the kind
+// of o, such as Rollout.v1alpha1.argoproj.io.
+func ownerResourceName(o ownerReference) string {
+	if group, version, ok := strings.Cut(o.APIVersion, "/"); ok {
+		return o.Kind + "." + version + "." + group
+	}
+	return strings.ToLower(o.Kind)
+}
+
+// lookupPath returns the value at path in the decoded JSON v, or nil if there
+// is none.
+func lookupPath(v any, path ...string) any {
+	for _, field := range path {
+		m, _ := v.(jsonObject)
+		v = m[field]
+	}
+	return v
+}

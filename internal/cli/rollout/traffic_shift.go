@@ -1,0 +1,127 @@
+package rollout
+
+import (
+	"fmt"
+	"strconv"
+)
+
+// serviceTrafficSteps returns the steps that send percent of the connections of
+// Service s through the waypoint to, starting from any current percentage. The
+// remaining connections use the Service's previous waypoint.
+//
+// The first result checks that the previous waypoint exists and then changes
+// the labels. The second result waits for istiod to apply the change and
+// removes annotations that are no longer needed.
+func (f *NamespaceState) serviceTrafficSteps(
+	s *kubeObject, newWaypoint waypointRef, percent int,
+) (steps, after []Step, err error) {
+	own, named := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	if shared && canary != newWaypoint && percent > 0 {
+		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
+			"0%% --name %s\"", describeObject(s), canary, canary.name)
+	}
+	labels := jsonObject{}
+	if shared && canary == newWaypoint {
+		labels[canaryLabel] = nil
+	}
+	rest := f.fallbackWaypoint(s, newWaypoint) // the waypoint for the remaining traffic
+	switch {
+	case percent == 100:
+		if own != newWaypoint {
+			labels[useWaypointLabel] = newWaypoint.name
+		}
+		if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; named && own != newWaypoint && !kept {
+			steps = append(steps,
+				annotateStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
+		}
+	case percent > 0 && rest == (waypointRef{}):
+		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%",
+			describeObject(s))
+	case percent > 0:
+		// Set the weight before the label, so that no other percentage is ever
+		// in effect.
+		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
+		if labels[canaryLabel] = newWaypoint.name; canary == newWaypoint {
+			delete(labels, canaryLabel)
+		}
+		if _, exists := s.Metadata.Labels[canaryNamespaceLabel]; exists {
+			labels[canaryNamespaceLabel] = nil
+		}
+		fallthrough
+	default:
+		if own == newWaypoint {
+			labels[useWaypointLabel] = previousWaypointLabel(s)
+		}
+	}
+	if len(labels) == 0 && percent == 0 {
+		return nil, nil, nil // the waypoint already gets no traffic
+	}
+	if len(labels) > 0 {
+		if rest != (waypointRef{}) && percent < 100 {
+			steps = append([]Step{awaitProgrammedStep(rest)}, steps...)
+		}
+		steps = append(steps, labelStep(s, labels))
+	}
+	after = f.awaitShiftSteps(s, newWaypoint, rest, percent)
+	if shared && canary == newWaypoint && percent%100 == 0 {
+		after = append(after, annotateStep(s, jsonObject{canaryWeightAnnotation: nil}))
+	}
+	if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; kept && percent < 100 {
+		after = append(after, annotateStep(s, jsonObject{previousWaypointAnnotation: nil}))
+	}
+	return steps, after, nil
+}
+
+// awaitShiftSteps returns the steps that wait until istiod reports that Service
+// s is bound to the intended waypoints.
+func (f *NamespaceState) awaitShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []Step {
+	switch {
+	case percent == 100:
+		return []Step{awaitBindingStep(s, newWaypoint, false)}
+	case rest == (waypointRef{}):
+		return []Step{awaitBindingStep(s, newWaypoint, true)}
+	case percent == 0:
+		return []Step{awaitBindingStep(s, rest, false)}
+	}
+	canaryAccepted := awaitBindingStep(s, rest, false)
+	canaryAccepted.RepeatUntil = &OutputCondition{Substring: canaryRejectedMessage, Absent: true}
+	return []Step{awaitBindingStep(s, rest, false), canaryAccepted}
+}
+
+// canaryRejectedMessage appears in a Service's status if istiod rejects its
+// canary waypoint.
+const canaryRejectedMessage = "Canary waypoint not attached"
+
+// fallbackWaypoint returns the waypoint that Service s uses apart from tried,
+// the waypoint being rolled out. That is its current waypoint, or its previous
+// one if it has fully moved to tried. The result is the zero value if there is
+// none.
+func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
+	now := f.waypointOf(s)
+	if now != rolledOut {
+		return now
+	}
+	switch old, kept := s.Metadata.Annotations[previousWaypointAnnotation]; {
+	case old == "none":
+		return waypointRef{}
+	case kept:
+		return waypointRef{s.Metadata.Namespace, old}
+	}
+	if p := f.namespaceWaypoint(); p != rolledOut {
+		return p
+	}
+	return waypointRef{}
+}
+
+// previousWaypointLabel returns the waypoint label that o had before it was
+// moved to another waypoint, or nil if it had none.
+func previousWaypointLabel(o *kubeObject) any {
+	if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
+		return old
+	}
+	return nil
+}
+
+// describeObject returns the kind and name of o, for use in a message.
+func describeObject(o *kubeObject) string { return o.Kind + " " + o.Metadata.Name }

@@ -1,0 +1,144 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// UnenforcedAfter returns the policies that are enforced now but would no
+// longer be enforced after steps have run.
+func (f *NamespaceState) UnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
+	now := f.snapshot()
+	before, err := now.toManifestSet()
+	if err != nil {
+		return nil, err
+	}
+	for i := range steps {
+		if c := steps[i].change; c != nil {
+			now.applyChange(c)
+		}
+	}
+	var out []proxypath.EnforcementLoss
+	for _, after := range now.canaryVariants() {
+		set, err := after.toManifestSet()
+		if err != nil {
+			return nil, err
+		}
+		lost, err := proxypath.LostEnforcement(before, set)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range lost {
+			if !slices.Contains(out, l) {
+				out = append(out, l)
+			}
+		}
+	}
+	return out, nil
+}
+
+// An objectSet holds Kubernetes objects as decoded JSON, keyed by kind,
+// namespace and name.
+type objectSet map[string]jsonObject
+
+func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
+
+func (f *NamespaceState) snapshot() objectSet {
+	s := objectSet{}
+	for _, list := range [][]kubeObject{
+		{f.Namespace}, f.Pods, f.Services, f.meshEntries, f.gateways, f.policies, f.crossNamespaceUsers,
+	} {
+		for i := range list {
+			o := &list[i]
+			var all jsonObject
+			if json.Unmarshal(o.raw, &all) == nil { // this JSON has been decoded before
+				s[objectKey(o.Kind, o.Metadata.Namespace, o.Metadata.Name)] = all
+			}
+		}
+	}
+	return s
+}
+
+func (s objectSet) applyChange(c *objectChange) {
+	key := objectKey(c.kind, c.namespace, c.name)
+	switch {
+	case c.patch == nil:
+		delete(s, key)
+		return
+	case s[key] == nil && c.patch["kind"] == nil:
+		return // a pod owner, which the set does not hold
+	}
+	s[key] = mergePatch(s[key], c.patch)
+}
+
+// mergePatch returns the result of applying the JSON merge patch (RFC 7396)
+// patch to the object to. It does not modify to.
+func mergePatch(to, patch jsonObject) jsonObject {
+	out := maps.Clone(to)
+	if out == nil {
+		out = jsonObject{}
+	}
+	for name, value := range patch {
+		inner, isObject := value.(jsonObject)
+		switch {
+		case value == nil:
+			delete(out, name)
+		case isObject:
+			old, _ := out[name].(jsonObject)
+			out[name] = mergePatch(old, inner)
+		default:
+			out[name] = value
+		}
+	}
+	return out
+}
+
+// canaryVariants returns the configurations that a connection can encounter: s
+// itself and, if any Service has a canary, a copy in which each canary is the
+// primary waypoint. Policies must be enforced in both.
+func (s objectSet) canaryVariants() []objectSet {
+	shared := maps.Clone(s)
+	second := false
+	for key, o := range s {
+		meta, _ := o["metadata"].(jsonObject)
+		labels, _ := meta["labels"].(jsonObject)
+		if canary, ok := labels[canaryLabel].(string); ok && canary != "" && canary != "none" {
+			second = true
+			shared[key] = mergePatch(o, jsonObject{
+				"metadata": jsonObject{
+					"labels": jsonObject{
+						useWaypointLabel: canary, waypointNamespaceLabel: labels[canaryNamespaceLabel],
+					},
+				},
+			})
+		}
+	}
+	if second {
+		return []objectSet{s, shared}
+	}
+	return []objectSet{s}
+}
+
+// toManifestSet parses the objects in s into a manifest set, from which the
+// enforcing proxies of each policy can be determined.
+func (s objectSet) toManifestSet() (*manifest.Set, error) {
+	var sources []manifest.SourceFile
+	for _, key := range slices.Sorted(maps.Keys(s)) {
+		b, err := json.Marshal(s[key])
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, manifest.SourceFile{Name: key, Data: b})
+	}
+	set, err := manifest.Read(sources, manifest.Options{})
+	if err != nil {
+		return nil, fmt.Errorf("cannot determine where the policies are enforced: %w", err)
+	}
+	set.Mesh.Partial = false // the namespace has been read in full
+	return set, nil
+}

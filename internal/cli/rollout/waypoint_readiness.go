@@ -1,0 +1,262 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+)
+
+// DefaultTimeout is how long a command waits for a waypoint's pods. It allows
+// for pulling the image on a new node.
+const DefaultTimeout = 2 * time.Minute
+
+// failureGracePeriod is how long a pod may keep failing before the wait is
+// abandoned. The kubelet retries an image pull or a container start after 10
+// seconds, so one transient failure does not stop a rollout.
+const failureGracePeriod = 15 * time.Second
+
+// deployment holds the fields of a Deployment that describe its rollout.
+type deployment struct {
+	Metadata struct {
+		Name       string `json:"name"`
+		Generation int    `json:"generation"`
+	} `json:"metadata"`
+	Spec struct {
+		Replicas int          `json:"replicas"`
+		Template replicas.Pod `json:"template"`
+	} `json:"spec"`
+	Status struct {
+		ObservedGeneration int               `json:"observedGeneration"`
+		Replicas           int               `json:"replicas"`
+		Updated            int               `json:"updatedReplicas"`
+		Available          int               `json:"availableReplicas"`
+		Conditions         []statusCondition `json:"conditions"`
+	} `json:"status"`
+}
+
+// isRolledOut reports whether all pods are up to date and available, by the
+// same criteria as "kubectl rollout status".
+func (d *deployment) isRolledOut() bool {
+	s := &d.Status
+	return s.ObservedGeneration >= d.Metadata.Generation && s.Updated >= d.Spec.Replicas &&
+		s.Replicas == s.Updated && s.Available >= s.Updated
+}
+
+// usesImage reports whether the pod template has the given image. An empty
+// image means Istio's default, which applies when the template has no image
+// annotation.
+func (d *deployment) usesImage(image string) bool {
+	if image == "" {
+		return d.Spec.Template.Metadata.Annotations[proxyImageAnnotation] == ""
+	}
+	return d.Spec.Template.Image() == image
+}
+
+// creationError returns why pods cannot be created, such as an exceeded quota.
+func (d *deployment) creationError() string {
+	for _, c := range d.Status.Conditions {
+		if c.Type == "ReplicaFailure" && c.Status == "True" {
+			return c.Reason + ": " + c.Message
+		}
+	}
+	return ""
+}
+
+// A waypointWorkload is the Deployment and the pods of a waypoint.
+type waypointWorkload struct {
+	deployment *deployment // nil if there is none
+	pods       []replicas.Pod
+}
+
+func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointWorkload, error) {
+	var all objectList
+	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayNameLabel+"="+p.name); err != nil {
+		return nil, err
+	}
+	return newWaypointWorkload(all.Items)
+}
+
+func newWaypointWorkload(objects []kubeObject) (*waypointWorkload, error) {
+	w := &waypointWorkload{}
+	for i := range objects {
+		var target any
+		if objects[i].Kind == "Deployment" {
+			w.deployment = &deployment{}
+			target = w.deployment
+		} else {
+			w.pods = append(w.pods, replicas.Pod{})
+			target = &w.pods[len(w.pods)-1]
+		}
+		if err := json.Unmarshal(objects[i].raw, target); err != nil {
+			return nil, err
+		}
+	}
+	w.pods = slices.DeleteFunc(w.pods, func(p replicas.Pod) bool { return p.Finished() })
+	return w, nil
+}
+
+func (w *waypointWorkload) readyPodCount() (n int) {
+	for i := range w.pods {
+		if w.pods[i].Ready() {
+			n++
+		}
+	}
+	return n
+}
+
+// A readinessCondition is the condition that a waypoint must meet before it
+// receives traffic. A Programmed Gateway is not enough, because istiod sets
+// that status even if no pod can start.
+type readinessCondition struct {
+	waypoint waypointRef
+	// image is the image that all pods must run; nil accepts any.
+	image *string
+	// isFallback is true for a waypoint that traffic returns to. One ready pod
+	// is then enough, so that an unfinished rollout of that waypoint does not
+	// block a rollback.
+	isFallback bool
+	timeout    time.Duration
+}
+
+// awaitImageStep returns a step that waits until all pods of the waypoint p are
+// ready and run image. A nil image accepts any image.
+func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
+	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
+	return Step{
+		Args: []string{
+			"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String(),
+		},
+		readiness: &readinessCondition{waypoint: p, image: image, timeout: timeout},
+	}
+}
+
+// awaitFallbackStep returns a step that waits until the waypoint p has a ready
+// pod.
+func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
+	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
+	return Step{
+		Args: []string{
+			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
+			"--timeout=" + timeout.String(),
+		},
+		readiness: &readinessCondition{waypoint: p, isFallback: true, timeout: timeout},
+	}
+}
+
+// scriptPrelude returns the kubectl calls that must precede kubectl rollout
+// status in a script. Without them, it could report on the previous image.
+func (r *readinessCondition) preliminaryKubectlCalls() (calls [][]string) {
+	wait := func(condition string) {
+		calls = append(calls, []string{
+			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
+			"--timeout=" + r.timeout.String(),
+		})
+	}
+	if r.image != nil {
+		wait("create")
+		if *r.image != "" {
+			wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=` + *r.image)
+		}
+	}
+	return calls
+}
+
+// A readinessState describes how close a waypoint is to meeting a
+// readinessCondition.
+type readinessState struct {
+	conditionMet, failing bool
+	message, hint         string
+}
+
+// check evaluates the condition against the waypoint's Deployment and pods.
+func (r *readinessCondition) check(w *waypointWorkload) readinessState {
+	d, ready := w.deployment, w.readyPodCount()
+	switch {
+	case ready > 0 && (r.isFallback || d == nil && r.image == nil):
+		return readinessState{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
+	case d == nil && len(w.pods) == 0:
+		return readinessState{
+			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
+		}
+	case d == nil:
+	case r.image != nil && !d.usesImage(*r.image):
+		return readinessState{
+			message: "its Deployment still has image " + d.Spec.Template.Image(),
+			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
+		}
+	case d.Spec.Replicas == 0:
+		return readinessState{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
+	case d.isRolledOut() && ready > 0:
+		return readinessState{
+			conditionMet: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
+		}
+	case d.creationError() != "":
+		return readinessState{message: "its pods cannot be created: " + d.creationError(), failing: true}
+	}
+	state := readinessState{message: "the rollout is in progress"}
+	for i := range w.pods {
+		p := &w.pods[i]
+		// A pod of an earlier, failed attempt is about to be replaced.
+		outdated := d != nil &&
+			p.Metadata.Annotations[proxyImageAnnotation] != d.Spec.Template.Metadata.Annotations[proxyImageAnnotation]
+		if p.Ready() || p.Terminating() || outdated || state.failing {
+			continue
+		}
+		obstacle := p.NotReadyReason()
+		state = readinessState{
+			failing: obstacle.Failing, message: "pod " + p.Name() + ": " + obstacle.String(),
+			hint: p.TroubleshootingHint(r.waypoint.namespace),
+		}
+	}
+	return state
+}
+
+// await polls the waypoint with read until it meets the condition, and writes
+// each change of its state to log. It returns an error if the timeout expires
+// or a pod keeps failing.
+func (r *readinessCondition) await(
+	ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer,
+) error {
+	start, healthyAt, last := time.Now(), time.Now(), ""
+	for {
+		w, err := read(ctx)
+		if r.isFallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
+			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
+			return nil
+		} else if err != nil {
+			return err
+		}
+		state := r.check(w)
+		if state.conditionMet {
+			fmt.Fprintf(log, "waypoint %s is ready (%s)\n", r.waypoint, state.message)
+			return nil
+		}
+		if state.message != last {
+			fmt.Fprintf(log, "waiting for waypoint %s: %s\n", r.waypoint, state.message)
+		}
+		if last = state.message; !state.failing {
+			healthyAt = time.Now()
+		}
+		// A cluster autoscaler may need minutes to provide a node.
+		stuck := time.Since(healthyAt) >= failureGracePeriod && !slices.ContainsFunc(w.pods, isUnschedulable)
+		if stuck || time.Since(start) >= r.timeout {
+			return fmt.Errorf("waypoint %s is not ready after %v: %s\n%s", r.waypoint,
+				time.Since(start).Round(time.Second), state.message,
+				cmp.Or(state.hint, "Check the Deployment's events."))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func isUnschedulable(p replicas.Pod) bool { return p.NotReadyReason().Reason == "Unschedulable" }

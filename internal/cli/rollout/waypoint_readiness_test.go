@@ -1,0 +1,178 @@
+package rollout
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const (
+	readyStatus    = `{"conditions":[{"type":"Ready","status":"True"}],"containerStatuses":[{"state":{"running":{}}}]}`
+	creatingStatus = `{"containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}`
+	noImageStatus  = `{"containerStatuses":[{"state":{"waiting":{"reason":"ImagePullBackOff","message":"not found"}}}]}`
+	crashingStatus = `{"containerStatuses":[{"name":"istio-proxy","state":{"waiting":{"reason":"CrashLoopBackOff"}},
+		"lastState":{"terminated":{"reason":"OOMKilled","exitCode":137}}}]}`
+	noNodeStatus = `{"conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable"}]}`
+)
+
+// newTestWorkload returns a one-replica Deployment with the given image, and
+// its pods, which are given as pairs of image and status.
+func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorkload {
+	t.Helper()
+	const template = `"metadata":{"name":"p","annotations":{"sidecar.istio.io/proxyImage":%[1]q}},
+		"spec":{"containers":[{"image":%[1]q}]}`
+	var items string
+	var updated, available int
+	for i := 0; i < len(pods); i += 2 {
+		items += fmt.Sprintf(`,{"kind":"Pod",`+template+`,"status":%[2]s}`, pods[i], pods[i+1])
+		if pods[i] == image {
+			updated++
+		}
+		if pods[i+1] == readyStatus {
+			available++
+		}
+	}
+	items = fmt.Sprintf(`[{"kind":"Deployment","spec":{"replicas":1,"template":{`+template+`}},
+		"status":{"replicas":%[2]d,"updatedReplicas":%[3]d,"availableReplicas":%[4]d}}%[5]s]`,
+		image, len(pods)/2, updated, available, items)
+	var objects []kubeObject
+	if err := json.Unmarshal([]byte(items), &objects); err != nil {
+		t.Fatal(err)
+	}
+	w, err := newWaypointWorkload(objects)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func TestAwaitReadiness(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		workload *waypointWorkload
+		fallback bool
+		after    time.Duration
+		want     string
+	}{
+		{"ready", newTestWorkload(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
+		{"no Deployment", &waypointWorkload{}, false, DefaultTimeout, "no Deployment"},
+		{
+			"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout,
+			"still has image a/old",
+		},
+		{"slow", newTestWorkload(t, "a/new", "a/new", creatingStatus), false, DefaultTimeout, "ContainerCreating"},
+		{"no node", newTestWorkload(t, "a/new", "a/new", noNodeStatus), false, DefaultTimeout, "Unschedulable"},
+		{
+			"crash", newTestWorkload(t, "a/new", "a/new", crashingStatus), false, failureGracePeriod,
+			"code 137 (OOMKilled)",
+		},
+		{
+			"only the old pod is ready", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			false, failureGracePeriod, "ImagePullBackOff: not found",
+		},
+		{
+			"an earlier attempt failed", newTestWorkload(t, "a/new", "a/typo", noImageStatus, "a/new", creatingStatus),
+			false, DefaultTimeout, "ContainerCreating",
+		},
+		{
+			"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			true, 0, "<nil>",
+		},
+		{
+			"fallback is down", newTestWorkload(t, "a/new", "a/new", noImageStatus), true, failureGracePeriod,
+			"ImagePullBackOff",
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := readinessCondition{image: new("a/new"), isFallback: c.fallback, timeout: DefaultTimeout}
+			start := time.Now()
+			err := r.await(t.Context(),
+				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
+			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)
+			}
+		})
+	}
+}
+
+// TestReadinessWaitsPrecedeLabelChanges verifies that each command waits for
+// the waypoint that gains traffic before it changes any label.
+func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
+	f := shopState(t, "waypoint")
+	for _, c := range []struct {
+		command string
+		percent int
+		want    string
+	}{
+		{"apply", 10, "cart-waypoint"}, {"canary", 100, "cart-waypoint"}, {"canary", 50, "cart-waypoint waypoint"},
+		{"canary", 0, "waypoint"}, {"canary", 100, "cart-waypoint"}, {"delete", 0, "waypoint"},
+	} {
+		plan := map[string]func(*NamespaceState, Options) ([]Step, []string, error){
+			"apply": Apply, "canary": Canary,
+			"delete": func(f *NamespaceState, _ Options) ([]Step, []string, error) {
+				return f.planDelete("cart-waypoint")
+			},
+		}[c.command]
+		steps, _, err := plan(f, Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent})
+		var awaited []string
+		for _, s := range steps {
+			if s.change != nil && s.change.kind == "Service" {
+				break
+			}
+			if s.readiness != nil {
+				awaited = append(awaited, s.readiness.waypoint.name)
+			}
+		}
+		if got := strings.Join(awaited, " "); err != nil || got != c.want {
+			t.Errorf("%s %d%% waits for %q (error %v), want %q", c.command, c.percent, got, err, c.want)
+		}
+		f = stateAfter(t, f, steps)
+	}
+}
+
+// TestHandoverKeepsWaypointsConfigured verifies that a waypoint is configured
+// for a Service before it receives the first connection, and stays configured
+// until after the last one.
+func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
+	f := shopState(t, "waypoint")
+	for _, c := range []struct {
+		percent int
+		// want lists the Service's waypoints at each pause and at the end.
+		want string
+	}{
+		{100, "waypoint 0% cart-waypoint | waypoint 100% cart-waypoint | cart-waypoint"},
+		{0, "cart-waypoint 0% waypoint | waypoint 0% cart-waypoint | waypoint"},
+		{10, "waypoint 0% cart-waypoint | waypoint 10% cart-waypoint"},
+		{50, "waypoint 50% cart-waypoint"},
+		{0, "waypoint 0% cart-waypoint | waypoint"},
+		{0, "waypoint"},
+	} {
+		o := Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent}
+		steps, _, err := Apply(f, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var states []string
+		for i, s := range steps {
+			if s.delay == 0 {
+				continue
+			}
+			interrupted := stateAfter(t, f, steps[:i])
+			states = append(states, interrupted.cartRouting())
+			again, _, err := Apply(interrupted, o)
+			if got := stateAfter(t, interrupted, again).cartRouting(); err != nil ||
+				!strings.HasSuffix(c.want, "| "+got) {
+				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
+			}
+		}
+		f = stateAfter(t, f, steps)
+		if got := strings.Join(append(states, f.cartRouting()), " | "); got != c.want {
+			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+)
+
+// adminPort is the port of a waypoint's admin endpoints.
+const adminPort = replicas.AdminPort
+
+// observeHelp is the help text that explains how "waypoint top" and "waypoint
+// tap" select a waypoint.
+const waypointSelectionHelp = `With -n or GATEWAY, the command uses kubectl to connect to all of the waypoint's
+pods, and follows them as they start and stop. GATEWAY defaults to the namespace's
+only waypoint, or to "waypoint". You need permission to list pods and to create
+pods/portforward. Otherwise, the command reads the single admin port at --admin.`
+
+// observeFlags holds the flags that select the waypoint for the top, tap and
+// dashboard commands.
+type waypointSelectionFlags struct {
+	namespace, adminAddr string
+	cluster              clusterFlags
+}
+
+func (f *waypointSelectionFlags) register(c *cobra.Command) {
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	f.cluster.register(c)
+}
+
+func (f *waypointSelectionFlags) registerWithAdmin(c *cobra.Command) {
+	f.register(c)
+	c.Flags().StringVar(&f.adminAddr, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
+}
+
+// adminURL returns the base URL of the admin port to read, or "" if the command
+// line selects a waypoint in a cluster.
+func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (string, error) {
+	selectors := []string{"namespace", "context", "kubeconfig", "kubectl"}
+	if len(args) > 0 || slices.ContainsFunc(selectors, c.Flags().Changed) {
+		if c.Flags().Changed("admin") {
+			return "", usageError{errors.New("--admin cannot be combined with GATEWAY, --namespace or kubectl flags")}
+		}
+		return "", nil
+	}
+	base, err := parseBaseURL(f.adminAddr, adminPort)
+	if err != nil {
+		return "", usageError{fmt.Errorf("--admin: %w", err)}
+	}
+	return base, nil
+}
+
+// withReplicas connects to the replicas of the selected waypoint, calls use,
+// and disconnects. An interrupt or a closed output pipe is not an error.
+func (f *waypointSelectionFlags) withReplicas(
+	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
+) error {
+	// A closed terminal or pipe would otherwise kill this process before it has
+	// stopped its kubectl processes.
+	ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP)
+	defer stop()
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+
+	set, err := replicas.FollowGateway(ctx, f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
+	if err == nil {
+		defer set.Close()
+		err = use(ctx, set)
+	}
+	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
+}
+
+// adminUnreachableError wraps err, a failure to connect to the admin port, with
+// a hint about the flags to use.
+func adminUnreachableError(err error) error {
+	return fmt.Errorf("cannot reach the waypoint's admin port (use -n NAMESPACE for a waypoint in a cluster, or set "+
+		"the address with --admin): %w", err)
+}
+
+// sanitizeForTerminal replaces every non-printable character in text with '?',
+// so that the result cannot control a terminal.
+func sanitizeForTerminal(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsPrint(c) {
+			return c
+		}
+		return '?'
+	}, text)
+}

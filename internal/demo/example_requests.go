@@ -1,0 +1,135 @@
+package demo
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// An exampleRequest is a request that the startup banner suggests to the user.
+type exampleRequest struct {
+	query.Query
+	client         *manifests.Pod
+	explicitClient bool   // the command sets x-demo-as
+	service        string // empty for the default Service
+}
+
+// curlCommand returns the curl command line that sends e to the demo's listener
+// at baseURL.
+func (e *exampleRequest) curlCommand(baseURL string) string {
+	words := []string{"curl"}
+	add := func(flag, value string) { words = append(words, flag, query.ShellQuote(value)) }
+	if e.Method != http.MethodGet {
+		add("-X", e.Method)
+	}
+	if e.explicitClient {
+		add("-H", "x-demo-as: "+e.client.Account.String())
+	}
+	if e.service != "" {
+		add("-H", "x-demo-to: "+e.service)
+	}
+	if e.Claims != nil {
+		// The claims are strings and string lists from policies, so encoding
+		// cannot fail.
+		claims, _ := json.Marshal(e.Claims)
+		add("-H", "x-demo-claims: "+string(claims))
+	}
+	for _, h := range e.Headers {
+		add("-H", h.Name+": "+h.Value)
+	}
+	return strings.Join(append(words, query.ShellQuote(baseURL+e.Path)), " ")
+}
+
+// An exampleFinder searches for example requests to one port of a Service.
+type exampleRequestFinder struct {
+	mesh    *manifests.Mesh
+	service *manifests.Service
+	port    uint16
+}
+
+// maxExampleCandidates limits the search for example requests, which delays the
+// demo's startup.
+const maxExampleCandidates = 2000
+
+// find returns a request from clientPod that the policies allow if allowed is
+// true, or deny if it is false. It tries simple requests first. It returns nil
+// if it finds none.
+func (a *exampleRequestFinder) find(clientPod *manifests.Pod, allowed bool) *exampleRequest {
+	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
+	if err != nil {
+		return nil // invalid policies are reported elsewhere
+	}
+	chain, err := rules.Chain()
+	if err != nil {
+		return nil //nolint:nilerr // also reported elsewhere
+	}
+	path := a.routedPath()
+	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
+	if found, err := witness.Generate(a.mesh.Policies, witness.Options{Target: policyTarget(a.mesh, a.service),
+		Defaults: tries[0], Limit: maxExampleCandidates}); err == nil {
+		tries = append(tries, found.Queries...)
+	}
+	defaultPod, _ := findClientPod(a.mesh, "")
+	for _, q := range tries {
+		if !isCurlFriendly(&q, len(a.mesh.Authentications) > 0) {
+			continue
+		}
+		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.Account.Principal(), clientPod.IP, clientPod.IP
+		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port),
+			a.port, a.service.VIP
+		r, err := q.ToAuthzRequest(pathnorm.Base)
+		if err != nil {
+			continue
+		}
+		passes := true
+		for _, f := range chain {
+			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
+		}
+		if passes == allowed {
+			return &exampleRequest{Query: q, client: clientPod, explicitClient: clientPod != defaultPod}
+		}
+	}
+	return nil
+}
+
+// isCurlFriendly reports whether q is a request that a user would plausibly
+// type and that curl sends unchanged. A request with JWT claims qualifies only
+// if hasJWTRules is true.
+func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
+	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") &&
+		!strings.Contains(q.Path, "/.")
+	return plain && q.Method != "" && strings.ToUpper(q.Method) == q.Method && q.Method != http.MethodHead &&
+		q.Method != http.MethodConnect &&
+		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || hasJWTRules)
+}
+
+// routedPath returns a request path that one of the Service's routes matches.
+// It returns "/hello" if the Service has no suitable route.
+func (a *exampleRequestFinder) routedPath() string {
+	for _, r := range a.mesh.Routes {
+		for _, p := range r.Parents {
+			if p.Namespace != a.service.Namespace || p.Name != a.service.Name {
+				continue
+			}
+			for _, rule := range r.Rules {
+				if len(rule.Matches) == 0 && rule.Fault == nil {
+					return "/hello"
+				}
+				for _, m := range rule.Matches {
+					if m.Path != nil && m.Path.Type != "RegularExpression" && len(m.Headers)+len(m.Query) == 0 &&
+						m.Method == "" && rule.Fault == nil {
+						return m.Path.Value
+					}
+				}
+			}
+		}
+	}
+	return "/hello"
+}

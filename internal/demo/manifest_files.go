@@ -1,0 +1,154 @@
+package demo
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// readManifests reads the manifests in o.Paths and completes them with the
+// embedded ones. The notes are for the user.
+func readManifests(o Options) (files []manifests.File, notes []string, err error) {
+	paths, dir := o.Paths, "default"
+	if o.GenerateTraffic {
+		dir = "shop"
+	}
+	defaults, err := embeddedFiles(dir)
+	if err != nil || len(paths) == 0 {
+		return defaults, nil, err
+	}
+	own, err := readManifestPaths(paths)
+	if err != nil {
+		return nil, nil, err
+	}
+	if own, notes, err = dropUnrelatedSubdirectories(own, defaults); err != nil {
+		return nil, nil, err
+	}
+	files, generated := manifests.CompleteWithDefaults(own, defaults)
+	for _, m := range generated {
+		notes = append(notes, "generated because your manifests refer to it: "+m)
+	}
+	return files, notes, nil
+}
+
+// dropUnrelatedSubdirectories handles subdirectories with files that are not
+// meant for the demo, such as older versions of the same objects. If own does
+// not load cleanly, it drops the subdirectories that are safe to ignore. It
+// returns the remaining files and the notes for the user.
+func dropUnrelatedSubdirectories(own, defaults []manifests.File) ([]manifests.File, []string, error) {
+	if !slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
+		!slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory != "" }) {
+		return own, nil, nil
+	}
+	load := func(own []manifests.File) (*manifests.Mesh, error) {
+		files, _ := manifests.CompleteWithDefaults(own, defaults)
+		return manifests.Load(files)
+	}
+	mesh, loadErr := load(own)
+	cause := loadErr
+	if cause == nil {
+		if mesh.FirstRedefinedObject == "" {
+			return own, nil, nil
+		}
+		cause = fmt.Errorf("%s is defined more than once", mesh.FirstRedefinedObject)
+	}
+	// An error can hide others, so dropping only the subdirectories that are
+	// known to be faulty may not be enough.
+	faulty := manifests.FaultySubdirectories(own, loadErr)
+	for _, all := range []bool{false, true} {
+		kept, dropped, err := manifests.DropSubdirectories(own, func(name string) bool { return all || faulty[name] })
+		if err != nil {
+			return nil, nil, errors.Join(loadErr, err)
+		}
+		if _, err := load(kept); err == nil && len(dropped) > 0 {
+			return kept, []string{fmt.Sprintf("ignoring subdirectories (%s) because including them causes an "+
+				"error:\n%v", strings.Join(dropped, ", "), cause)}, nil
+		}
+	}
+	return own, nil, loadErr
+}
+
+// readPaths returns all manifests in paths. A file that several paths cover is
+// read once.
+func readManifestPaths(paths []string) (all []manifests.File, err error) {
+	positions := map[string]int{}
+	for _, root := range paths {
+		files, err := manifests.ReadPath(root)
+		if err != nil {
+			return nil, err
+		}
+		info, err := os.Stat(root)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range files {
+			name := root
+			if info.IsDir() {
+				name = filepath.Join(root, f.Name)
+			}
+			if first, _, ok := strings.Cut(f.Name, string(filepath.Separator)); ok {
+				f.Subdirectory = filepath.Join(root, first)
+			}
+			absolute, err := filepath.Abs(name)
+			if err != nil {
+				return nil, err
+			}
+			if at, ok := positions[absolute]; ok {
+				if f.Subdirectory == "" {
+					all[at].Subdirectory = "" // the user named it, so it is never dropped
+				}
+				continue
+			}
+			positions[absolute] = len(all)
+			if len(paths) > 1 {
+				// Files in different directories can have the same name.
+				f.Name = name
+			}
+			all = append(all, f)
+		}
+	}
+	return all, nil
+}
+
+func embeddedFiles(dir string) ([]manifests.File, error) {
+	entries, err := fs.ReadDir(embeddedManifests, dir)
+	if err != nil {
+		return nil, err
+	}
+	var out []manifests.File
+	for _, e := range entries {
+		b, err := embeddedManifests.ReadFile(path.Join(dir, e.Name()))
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, manifests.File{Name: e.Name(), Data: b})
+	}
+	return out, nil
+}
+
+// Init writes the embedded default manifests to dir as a starting point for the
+// user. It returns an error instead of overwriting an existing file.
+func Init(dir string) error {
+	files, err := embeddedFiles("default")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return err
+	}
+	for _, f := range files {
+		name := filepath.Join(dir, f.Name)
+		if _, err := os.Lstat(name); err == nil {
+			return fmt.Errorf("%s already exists", name)
+		}
+		err = errors.Join(err, os.WriteFile(name, f.Data, 0o600))
+	}
+	return err
+}

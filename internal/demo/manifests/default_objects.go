@@ -1,0 +1,328 @@
+package manifests
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// objectRef names a Service or Gateway that the manifests refer to.
+type objectRef struct {
+	Kind, Name, Namespace string
+	Port                  uint16
+}
+
+// objectOutline has the fields that the overlay reads from any object. Decoding
+// errors are ignored, because [Load] reports them.
+type objectOutline struct {
+	Metadata struct{ Labels map[string]string }
+	Spec     struct {
+		GatewayClassName string
+		Host             string
+		Hosts, Gateways  []string
+		Subsets          []struct{ Labels map[string]string }
+		Selector         struct{ MatchLabels map[string]string }
+		ParentRefs       []objectRef
+		TargetRef        objectRef
+		TargetRefs       []objectRef
+		Template         struct {
+			Metadata struct{ Labels map[string]string }
+		}
+	}
+}
+
+// labeledPod is the namespace and the labels of a pod, or of a pod selector.
+type labeledPod struct {
+	namespace string
+	labels    map[string]string
+}
+
+// An overlay records which objects the user's manifests define and refer to.
+type manifestIndex struct {
+	definedObjects        map[string]bool // by kind, and by [manifest.Resource.String]
+	hasWaypoint           bool
+	hosts                 hostParser
+	referencedGateways    []objectRef
+	referencedServices    []objectRef
+	externalHosts         map[string]bool                // by Service key; defined by a ServiceEntry
+	subsets               map[string][]map[string]string // labels by Service key
+	referencedAccounts    []Account
+	pods                  []labeledPod
+	policySelectors       []labeledPod // of policies
+	generatedDescriptions []string
+}
+
+// Complete adds defaults to own, so that a single policy or route can be tried
+// by itself. An object in own replaces the default with the same kind and name,
+// and any policy replaces all default policies. Complete also generates the
+// Services, pods and service accounts that own refers to but does not define,
+// and returns their descriptions.
+//
+// If own has a waypoint and a Service, it is a whole mesh and is returned as
+// is.
+func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
+	o := &manifestIndex{
+		definedObjects: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
+	}
+	resources := readValidResources(userFiles)
+	for _, r := range resources {
+		o.hosts.observe(r)
+	}
+	for _, r := range resources {
+		o.recordDefinition(r)
+		o.collectReferences(r)
+	}
+	if o.hasWaypoint && o.definedObjects["Service"] {
+		return userFiles, nil
+	}
+	hasPolicy := o.definedObjects["AuthorizationPolicy"]
+	var text strings.Builder
+	for _, r := range readValidResources(defaults) {
+		switch {
+		case r.Kind == "Gateway" && !o.hasWaypoint:
+			w := o.chooseWaypointName(Waypoint{r.Namespace, r.Name})
+			fmt.Fprintf(&text, waypointTemplate, w.Name, w.Namespace)
+		case r.Kind == "Gateway", r.Kind == "AuthorizationPolicy" && hasPolicy, o.definedObjects[r.String()]:
+		default:
+			o.recordDefinition(r)
+			fmt.Fprintf(&text, "\n--- %s\n", r.JSON())
+		}
+	}
+	return append(slices.Clone(userFiles),
+		File{Name: "defaults", BuiltIn: true, Data: []byte(text.String())},
+		File{Name: "generated manifests", Data: o.generateMissing()},
+	), o.generatedDescriptions
+}
+
+func readValidResources(files []File) []*manifest.Resource {
+	var all []*manifest.Resource
+	for _, f := range files {
+		// Load reports errors.
+		resources, _ := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
+		all = append(all, resources...)
+	}
+	return all
+}
+
+func outlineOf(r *manifest.Resource) *objectOutline {
+	var outline objectOutline
+	_ = json.Unmarshal(r.JSON(), &outline)
+	return &outline
+}
+
+func serviceKey(namespace, name string) string { return "Service " + namespace + "/" + name }
+
+// define records that r exists.
+func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
+	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
+		return // Istio's own Gateway kind is always an ingress or egress gateway
+	}
+	o.definedObjects[r.Kind], o.definedObjects[r.String()] = true, true
+	outline := outlineOf(r)
+	switch spec := &outline.Spec; {
+	case r.Kind == "Gateway":
+		o.hasWaypoint = o.hasWaypoint || handlesServices(spec.GatewayClassName, outline.Metadata.Labels)
+	case r.Kind == "Pod":
+		o.pods = append(o.pods, labeledPod{r.Namespace, outline.Metadata.Labels})
+	case r.Group() == "apps":
+		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
+	case r.Kind == "ServiceEntry":
+		for _, host := range spec.Hosts {
+			namespace, name, _ := o.hosts.parse(host, r.Namespace)
+			o.externalHosts[serviceKey(namespace, name)] = true
+		}
+	}
+}
+
+// collectReferences records the objects that r refers to, unless the demo skips
+// r.
+func (o *manifestIndex) collectReferences(r *manifest.Resource) {
+	spec := &outlineOf(r).Spec
+	switch r.Kind {
+	case "VirtualService":
+		if !appliesToMesh(spec.Gateways) {
+			return
+		}
+		for _, host := range spec.Hosts {
+			o.addHost(host, r.Namespace, 0)
+		}
+	case "HTTPRoute", "GRPCRoute":
+		if !slices.ContainsFunc(spec.ParentRefs, func(p objectRef) bool { return p.Kind == "Service" }) {
+			return
+		}
+	case "DestinationRule":
+		namespace, name, _ := o.hosts.parse(spec.Host, r.Namespace)
+		for _, s := range spec.Subsets {
+			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
+		}
+	case "AuthorizationPolicy":
+		if len(spec.Selector.MatchLabels) > 0 {
+			o.policySelectors = append(o.policySelectors, labeledPod{r.Namespace, spec.Selector.MatchLabels})
+		}
+	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
+	default:
+		return
+	}
+	var object struct{ Spec any }
+	_ = json.Unmarshal(r.JSON(), &object)
+	o.collectFieldReferences(object.Spec, "", r.Namespace)
+}
+
+func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
+	if namespace, name, ok := o.hosts.parse(host, defaultNamespace); ok {
+		o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: namespace, Port: port})
+	}
+}
+
+// walk records the references in value, which is the content of field.
+func (o *manifestIndex) collectFieldReferences(value any, field, namespace string) {
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			o.collectFieldReferences(item, field, namespace)
+		}
+	case map[string]any:
+		switch field {
+		case "targetRef", "targetRefs", "parentRefs", "backendRefs":
+			o.addReference(value, field, namespace)
+		case "destination":
+			host, _ := value["host"].(string)
+			port, _ := value["port"].(map[string]any)
+			number, _ := port["number"].(float64)
+			o.addHost(host, namespace, uint16(number))
+		case "pluginConfig", "headers":
+			// These have arbitrary keys.
+		default:
+			for _, name := range slices.Sorted(maps.Keys(value)) {
+				o.collectFieldReferences(value[name], name, namespace)
+			}
+		}
+	case string:
+		parts := strings.Split(value, "/")
+		switch {
+		case field == "host":
+			o.addHost(value, namespace, 0)
+		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
+			o.referencedAccounts = append(o.referencedAccounts, Account{parts[2], parts[4]})
+		case field == "namespaces":
+			o.referencedAccounts = append(o.referencedAccounts, Account{value, "default"})
+		}
+	}
+}
+
+func (o *manifestIndex) addReference(value map[string]any, field, namespace string) {
+	text, err := json.Marshal(value)
+	ref := objectRef{Namespace: namespace}
+	if err != nil || json.Unmarshal(text, &ref) != nil || ref.Name == "" {
+		return
+	}
+	switch {
+	case ref.Kind == "Gateway" && field != "parentRefs":
+		o.referencedGateways = append(o.referencedGateways, ref)
+	case ref.Kind == "Service", ref.Kind == "" && field == "backendRefs":
+		o.referencedServices = append(o.referencedServices, ref)
+	}
+}
+
+// chooseWaypointName returns the first Gateway that is targeted but not
+// defined, or else fallback.
+func (o *manifestIndex) chooseWaypointName(fallback Waypoint) Waypoint {
+	for _, g := range o.referencedGateways {
+		if !o.definedObjects["Gateway "+g.Namespace+"/"+g.Name] {
+			return Waypoint{g.Namespace, g.Name}
+		}
+	}
+	if o.definedObjects["Gateway "+fallback.Namespace+"/"+fallback.Name] {
+		fallback.Name = "demo-" + fallback.Name
+	}
+	return fallback
+}
+
+const (
+	waypointTemplate = `
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: %q, namespace: %q}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`
+	serviceTemplate = `
+---
+apiVersion: v1
+kind: Service
+metadata: {name: %q, namespace: %q}
+spec: {selector: {app: %[1]q}, ports: [{name: http, port: %[3]d}]}
+`
+	podTemplate = `
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: %q, namespace: %q, labels: %s}
+spec: {serviceAccountName: %q, containers: [{name: app}]}
+`
+	accountTemplate = `
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: %q, namespace: %q}
+`
+)
+
+// generateMissing returns the manifests of the Services and service accounts
+// that are referred to but not defined.
+func (o *manifestIndex) generateMissing() []byte {
+	selectorLabels := map[string]map[string]string{}
+	for _, s := range o.policySelectors {
+		name := firstLabel(s.labels, "", "app", "app.kubernetes.io/name")
+		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool {
+			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
+		}) {
+			o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: s.namespace})
+			selectorLabels[serviceKey(s.namespace, name)] = s.labels
+		}
+	}
+	// A policy does not name the Service's port, but a route may.
+	ports := map[string]uint16{}
+	for _, s := range o.referencedServices {
+		ports[serviceKey(s.Namespace, s.Name)] = cmp.Or(ports[serviceKey(s.Namespace, s.Name)], s.Port)
+	}
+
+	var out strings.Builder
+	for _, s := range o.referencedServices {
+		key := serviceKey(s.Namespace, s.Name)
+		if o.definedObjects[key] || o.externalHosts[key] {
+			continue
+		}
+		o.definedObjects[key] = true
+		port := cmp.Or(ports[key], 80)
+		o.generatedDescriptions = append(o.generatedDescriptions, fmt.Sprintf("%s, port %d", key, port))
+		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
+		subsets := o.subsets[key]
+		if len(subsets) == 0 {
+			subsets = []map[string]string{nil}
+		}
+		for i, subset := range subsets {
+			name, labels := s.Name, map[string]string{"app": s.Name}
+			if subset != nil {
+				name += "-" + cmp.Or(subset["version"], fmt.Sprint(i))
+			}
+			maps.Copy(labels, selectorLabels[key])
+			maps.Copy(labels, subset)
+			text, _ := json.Marshal(labels) // a map of strings always encodes
+			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
+		}
+	}
+	for _, a := range o.referencedAccounts {
+		if key := "ServiceAccount " + a.String(); a.IsValid() && !o.definedObjects[key] {
+			o.definedObjects[key] = true
+			o.generatedDescriptions = append(o.generatedDescriptions, key)
+			fmt.Fprintf(&out, accountTemplate, a.Name, a.Namespace)
+		}
+	}
+	return []byte(out.String())
+}

@@ -1,0 +1,174 @@
+package metrics
+
+import (
+	"bufio"
+	"cmp"
+	"io"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Decisions counts authorization decisions by policy:
+//
+//	waypoint_authz_decisions_total{policy="shop/no-admin",action="DENY",result="denied",enforcement="enforced"}
+//
+// The policy label names the AuthorizationPolicy, covering all of its rules. It
+// is "none" if no policy matched, which is a denial if ALLOW policies exist.
+// The enforcement label is "dry_run" for policies in dry-run mode. A request is
+// counted once by each DENY or ALLOW filter that it reaches. A series is
+// exported with the value 0 as soon as its policy exists, so that an alert on
+// its rate sees the first denial.
+//
+// The number of series is limited to [MaxDecisions]. Further policies are
+// counted with policy="other", and waypoint_authz_policies_overflow_total
+// counts how often that happens. A series is removed 10 minutes after its
+// policy has left the configuration. All methods are safe for concurrent use.
+type Decisions struct {
+	now func() time.Time
+
+	mu            sync.Mutex
+	series        map[DecisionLabels]*decisionSeries
+	overflowCount uint64
+	lastSweep     time.Time
+}
+
+// DecisionLabels holds the labels of one waypoint_authz_decisions_total series.
+type DecisionLabels struct {
+	Policy, Action  string
+	Allowed, DryRun bool
+}
+
+type decisionSeries struct {
+	count       Counter
+	refCount    int       // policy sets that use this series
+	unusedSince time.Time // when refCount last dropped to zero
+}
+
+const (
+	// MaxDecisions limits the number of decision series. It is ten times the
+	// number of policies in a large namespace.
+	MaxDecisions = 2000
+	// decisionRetention is how long a series is kept after its policy is
+	// removed. It exceeds Prometheus's lookback period of 5 minutes.
+	decisionRetention = 10 * time.Minute
+
+	overflowPolicyLabel = "other"
+)
+
+// NewDecisions returns an empty set of decision counters that reads the time
+// from now.
+func NewDecisions(now func() time.Time) *Decisions {
+	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
+}
+
+// Use returns one counter for each element of labels, and creates the series if
+// necessary. The series are kept at least until the caller calls release, which
+// it must do exactly once.
+func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.series) >= MaxDecisions && d.now().Sub(d.lastSweep) >= time.Minute {
+		// Sweep at most once per minute, because it scans every series.
+		d.removeUnusedSeries()
+	}
+	used := make([]*decisionSeries, 0, len(labels))
+	for _, l := range labels {
+		s := d.series[l]
+		if s == nil && len(d.series) >= MaxDecisions {
+			d.overflowCount++
+			l.Policy = overflowPolicyLabel
+			s = d.series[l]
+		}
+		if s == nil {
+			s = &decisionSeries{}
+			d.series[l] = s
+		}
+		s.refCount++
+		used, counters = append(used, s), append(counters, &s.count)
+	}
+	return counters, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		for _, s := range used {
+			if s.refCount--; s.refCount == 0 {
+				s.unusedSince = d.now()
+			}
+		}
+	}
+}
+
+// sweep removes the series that have been unused for decisionRetention. The
+// caller must hold d.mu.
+func (d *Decisions) removeUnusedSeries() {
+	now := d.now()
+	d.lastSweep = now
+	for l, s := range d.series {
+		if s.refCount == 0 && now.Sub(s.unusedSince) >= decisionRetention {
+			delete(d.series, l)
+		}
+	}
+}
+
+// All calls yield with the labels and count of each series, sorted by labels,
+// until yield returns false.
+func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
+	d.mu.Lock()
+	d.removeUnusedSeries()
+	type entry struct {
+		labels DecisionLabels
+		count  uint64
+	}
+	all := make([]entry, 0, len(d.series))
+	for l, s := range d.series {
+		all = append(all, entry{l, s.count.Value()})
+	}
+	d.mu.Unlock()
+	slices.SortFunc(all, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.labels.Policy, b.labels.Policy), cmp.Compare(a.labels.Action, b.labels.Action),
+			cmp.Compare(a.labels.Enforcement(), b.labels.Enforcement()),
+			cmp.Compare(a.labels.Result(), b.labels.Result()))
+	})
+	for _, o := range all {
+		if !yield(o.labels, o.count) {
+			return
+		}
+	}
+}
+
+// Result returns the value of the result label, "allowed" or "denied".
+func (l *DecisionLabels) Result() string {
+	if l.Allowed {
+		return "allowed"
+	}
+	return "denied"
+}
+
+// Enforcement returns the value of the enforcement label, "enforced" or
+// "dry_run".
+func (l *DecisionLabels) Enforcement() string {
+	if l.DryRun {
+		return "dry_run"
+	}
+	return "enforced"
+}
+
+// WritePrometheus writes the decision counters to w in the Prometheus text
+// format.
+func (d *Decisions) WritePrometheus(w io.Writer) error {
+	b := bufio.NewWriter(w)
+	e := promWriter{w: b}
+	e.writeStrings("# TYPE waypoint_authz_decisions_total counter\n")
+	for l, n := range d.All {
+		e.writeStrings("waypoint_authz_decisions_total{", renderLabels([]labelPair{
+			{"policy", l.Policy}, {"action", l.Action}, {"result", l.Result()}, {"enforcement", l.Enforcement()}}),
+			"} ")
+		e.writeValueLine(n)
+	}
+	d.mu.Lock()
+	overflow := d.overflowCount
+	d.mu.Unlock()
+	e.writeStrings("# TYPE waypoint_authz_policies_overflow_total counter\nwaypoint_authz_policies_overflow_total ")
+	e.writeValueLine(overflow)
+	return b.Flush()
+}

@@ -1,0 +1,201 @@
+package metrics
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"istio.io/api/envoy/extensions/stats"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+)
+
+// A customMetric is a metric that the configuration defines (MetricDefinition).
+// Only an EnvoyFilter can add one to a waypoint. As in Istio, it is recorded at
+// the end of each request and TCP session, and it has only the labels that the
+// configuration specifies.
+type customMetric struct {
+	name         string // exported name, including "istio_"
+	kind         stats.MetricType
+	valueSource  string
+	valueProgram *cel.Program
+	expressions  expressionList // the expressions used by rules
+	rules        []overrideRule
+}
+
+// compileCustomMetrics compiles the metric definitions in c, with the labels
+// that c.Metrics specifies for them, and adds them to p. It reports and skips a
+// definition that is invalid or whose name is already in use.
+func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, report func(f string, args ...any)) {
+	for _, d := range c.GetDefinitions() {
+		where := "definitions[" + d.GetName() + "]"
+		name := "istio_" + sanitizePromName(d.GetName())
+		taken := slices.Contains(metricNames[:], name) || name == buildInfoMetric ||
+			slices.ContainsFunc(p.customMetrics, func(o *customMetric) bool { return o.name == name })
+		if taken {
+			report("%s: a metric with this name already exists; the new definition is ignored", where)
+			continue
+		}
+		program, err := env.Compile(d.GetValue())
+		if err != nil {
+			report("%s.value: %v", where, err)
+			continue
+		}
+		for _, attribute := range program.Unavailable() {
+			report("%s.value: attribute %s is not supported and is always unset", where, attribute)
+		}
+		out := &customMetric{name: name, kind: d.GetType(), valueSource: d.GetValue(), valueProgram: program}
+		for _, m := range c.GetMetrics() {
+			if m.GetName() != "" && m.GetName() != d.GetName() {
+				continue
+			}
+			// Istio's proxy also applies drop only to its standard metrics.
+			if m.GetDrop() {
+				if m.GetName() != "" {
+					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom "+
+						"metric, remove its definition", m.GetName())
+				}
+				continue
+			}
+			reportRule := report
+			if m.GetName() == "" {
+				// Problems in a rule for all metrics are reported by
+				// compileMetricConfig.
+				reportRule = func(string, ...any) {}
+			}
+			if r, ok := compileOverrideRule(m, &out.expressions, env, reportRule); ok {
+				out.rules = append(out.rules, r)
+			}
+		}
+		p.customMetrics = append(p.customMetrics, out)
+	}
+}
+
+// String returns a canonical description of d, which is used to compare
+// definitions.
+func (d *customMetric) String() string {
+	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.kind, d.valueSource, d.rules, d.expressions.sources())
+}
+
+// evalValue evaluates the metric's value expression for r. It returns 0 if the
+// result is not a non-negative integer.
+func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
+	text, _ := d.valueProgram.Text(r)
+	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return n
+}
+
+// A customSeriesSet holds the series of all custom metrics.
+type customSeriesSet struct {
+	mu     sync.Mutex
+	series map[customSeriesID]*customSeries
+}
+
+type customSeriesID struct{ name, labels string }
+
+type customSeries struct {
+	kind        stats.MetricType
+	value       atomic.Uint64
+	hist        *histogram // nil unless the metric is a histogram
+	lastUsed    time.Time
+	idleTimeout time.Duration
+}
+
+// observeCustom records r in the custom metrics that the chain's configuration
+// defines.
+func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
+	for _, d := range c.config.customMetrics {
+		id := customSeriesID{d.name, applyLabelOverrides(d.rules, nil, splitValues(d.expressions.evaluate(r)))}
+		s, amount := c.mesh.getOrCreateCustomSeries(id, d, c.config.idleTimeout), d.evalValue(r)
+		switch {
+		case s.hist != nil:
+			s.hist.observe(amount)
+		case s.kind == stats.MetricType_GAUGE:
+			s.value.Store(amount)
+		default:
+			s.value.Add(amount)
+		}
+	}
+}
+
+func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle time.Duration) *customSeries {
+	now := m.opts.Now()
+	m.customSeries.mu.Lock()
+	defer m.customSeries.mu.Unlock()
+	if m.customSeries.series == nil {
+		m.customSeries.series = map[customSeriesID]*customSeries{}
+	}
+	s := m.customSeries.series[id]
+	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
+		m.customSeries.expire(now, shortIdleTimeout)
+	}
+	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
+		m.overflowCount.Add(1)
+		// Count overflow in one series without labels.
+		id.labels = ""
+		s = m.customSeries.series[id]
+	}
+	if s == nil {
+		s = &customSeries{kind: d.kind, idleTimeout: cmp.Or(idle, m.opts.Idle)}
+		if d.kind == stats.MetricType_HISTOGRAM {
+			h := newHistogram(bucketBoundsFor(d.name, m.opts.Buckets))
+			s.hist = &h
+		}
+		m.customSeries.series[id] = s
+	}
+	s.lastUsed = now
+	return s
+}
+
+// expire removes the series that have been unused for longer than maxIdle or
+// their own idle timeout, whichever is shorter. The caller must hold c.mu.
+func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
+	for id, s := range c.series {
+		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {
+			delete(c.series, id)
+		}
+	}
+}
+
+// write removes expired series and writes the remaining ones to e in the
+// Prometheus text format.
+func (c *customSeriesSet) write(e *promWriter, now time.Time) {
+	c.mu.Lock()
+	c.expire(now, noIdleLimit)
+	all := make([]customSeriesID, 0, len(c.series))
+	series := make(map[customSeriesID]*customSeries, len(c.series))
+	for id, s := range c.series {
+		all, series[id] = append(all, id), s
+	}
+	c.mu.Unlock()
+	slices.SortFunc(all, func(a, b customSeriesID) int {
+		return cmp.Or(strings.Compare(a.name, b.name), strings.Compare(a.labels, b.labels))
+	})
+	var kind stats.MetricType
+	for i, id := range all {
+		s := series[id]
+		if i == 0 || all[i-1].name != id.name {
+			kind = s.kind
+			e.writeStrings("# TYPE ", id.name, " ", strings.ToLower(kind.String()), "\n")
+		}
+		switch {
+		case s.kind != kind:
+			// Two configurations define this name with different types.
+			// Prometheus accepts only one type, so skip the series.
+		case s.hist != nil:
+			e.writeHistogram(id.name, id.labels, s.hist, nil)
+		default:
+			e.writeStrings(id.name, "{", id.labels, "} ")
+			e.writeValueLine(s.value.Load())
+		}
+	}
+}

@@ -1,0 +1,571 @@
+package metrics
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"istio.io/api/envoy/extensions/stats"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+)
+
+// MeshOptions configures [NewMesh]. The zero value selects Istio's defaults.
+type MeshOptions struct {
+	// Version is the Istio version that the istio_build metric reports (node
+	// metadata ISTIO_VERSION). The default is "unknown".
+	Version string
+	// Buckets sets the upper bounds of histogram buckets, as the annotation
+	// sidecar.istio.io/statsHistogramBuckets does. Each key is a prefix of
+	// Envoy's histogram names, such as istiocustom.istio_request_bytes, so
+	// "istiocustom" matches all histograms. If several keys match, the shortest
+	// applies, because it is the first in Envoy's list. The default is Envoy's
+	// default bounds.
+	Buckets map[string][]float64
+	// Idle is how long an unused series is kept. The default is 25 hours, so
+	// that the series of a daily job survives between runs; rate() and
+	// increase() do not show the first requests of a newly created series.
+	// While the number of series exceeds half of MaxSeries, the timeout is at
+	// most 10 minutes.
+	Idle time.Duration
+	// MaxSeries limits the number of label sets, which use about 2 KiB each.
+	// The default is 10,000, enough for about 100 clients × 50 workloads × 2
+	// outcomes.
+	MaxSeries int
+	// CEL compiles the expressions in stats configurations. If it is nil, a new
+	// environment with an empty node is used.
+	CEL *cel.Env
+	// Logger receives one warning the first time that MaxSeries is reached. It
+	// may be nil.
+	Logger *slog.Logger
+	// Now is the clock used to expire series. The default is time.Now.
+	Now func() time.Time
+}
+
+// defaultBucketBounds holds Envoy's default upper bounds for histogram buckets.
+var defaultBucketBounds = []float64{
+	0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000,
+}
+
+// numShards exceeds the number of CPU cores, so that requests rarely contend
+// for a shard's lock.
+const numShards = 64
+
+// Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
+type Mesh struct {
+	opts          MeshOptions
+	bucketBounds  [numMetrics][]float64
+	overflowCount atomic.Uint64
+	exemplarCount atomic.Int64 // across all series
+	customSeries  customSeriesSet
+
+	shards [numShards]seriesCacheShard
+
+	// mu guards the fields below. It must be acquired before a shard's lock,
+	// never while holding one.
+	mu             sync.RWMutex
+	seriesByLabels map[seriesID]*series
+	metricCells    map[cellID]*metricCell // the cells of all enabled metrics
+	statsConfigs   map[string]*statsConfig
+	overflowSeries [numSeriesKinds]*series
+	lastSweep      time.Time
+}
+
+type seriesCacheShard struct {
+	// lastHit is the most recently found entry, which usually serves the next
+	// lookup too.
+	lastHit atomic.Pointer[seriesCacheEntry]
+	mu      sync.RWMutex
+	entries map[seriesKey]*seriesCacheEntry
+	_       [24]byte // keeps shards on separate cache lines
+}
+
+// A cacheEntry maps one seriesKey to its series within a shard.
+type seriesCacheEntry struct {
+	key seriesKey
+	*series
+	recentlyUsed atomic.Bool // used since the last sweep
+}
+
+func (e *seriesCacheEntry) markUsed(now int64) {
+	if !e.recentlyUsed.Load() {
+		e.recentlyUsed.Store(true)
+	}
+	e.series.markUsed(now)
+}
+
+// NewMesh returns a Mesh that has no series yet.
+func NewMesh(o MeshOptions) *Mesh {
+	if o.Idle <= 0 {
+		o.Idle = 25 * time.Hour
+	}
+	if o.MaxSeries <= 0 {
+		o.MaxSeries = 10_000
+	}
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	if o.CEL == nil {
+		o.CEL = cel.NewEnv(nil)
+	}
+	if o.Version == "" {
+		o.Version = unknownValue
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	m := &Mesh{
+		opts: o, seriesByLabels: map[seriesID]*series{}, metricCells: map[cellID]*metricCell{}, statsConfigs: map[string]*statsConfig{},
+		lastSweep: o.Now(),
+	}
+	for i := range m.shards {
+		m.shards[i].entries = map[seriesKey]*seriesCacheEntry{}
+	}
+	for i, name := range metricNames {
+		m.bucketBounds[i] = bucketBoundsFor(name, o.Buckets)
+	}
+	return m
+}
+
+// istioStatPrefix is the prefix of the names of Istio's metrics inside Envoy.
+const istioStatPrefix = "istiocustom."
+
+func bucketBoundsFor(metric string, buckets map[string][]float64) []float64 {
+	for _, prefix := range slices.Sorted(maps.Keys(buckets)) {
+		if strings.HasPrefix(istioStatPrefix+metric, prefix) && len(buckets[prefix]) > 0 {
+			b := slices.Clone(buckets[prefix])
+			slices.Sort(b)
+			return slices.Compact(b)
+		}
+	}
+	return defaultBucketBounds
+}
+
+// A Chain records metrics in a [Mesh] for the filter chains that share one
+// istio.stats configuration.
+type Chain struct {
+	mesh     *Mesh
+	config   *statsConfig
+	interval time.Duration
+}
+
+// Chain compiles the configuration of an istio.stats filter. unsupported
+// describes each setting that has no effect, for the report of unsupported
+// configuration. It is nil if all settings are supported.
+func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string) {
+	p, interval, unsupported := compileStatsConfig(c, m.opts.CEL)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if known := m.statsConfigs[p.id]; known != nil {
+		p = known
+	} else {
+		m.statsConfigs[p.id] = p
+	}
+	return &Chain{mesh: m, config: p, interval: interval}, unsupported
+}
+
+// ReportingInterval returns how often the caller should report the bytes of
+// open TCP connections and the messages of open gRPC streams. Zero means that
+// they are reported only when they end.
+func (c *Chain) ReportingInterval() time.Duration { return c.interval }
+
+// ObserveHTTP records one completed HTTP or gRPC request.
+func (c *Chain) ObserveHTTP(r *telemetry.Record) {
+	d, done := r.Duration.Get()
+	s := c.findSeries(r, c.Values(r), kindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
+	s.cells[0].sum.Add(1)
+	if done {
+		s.cells[1].observe(uint64(d.Milliseconds()))
+		c.mesh.recordExemplar(s.cells[1], r, d)
+	}
+	s.cells[2].observe(r.WireBytesReceived)
+	s.cells[3].observe(r.WireBytesSent)
+	c.observeCustomMetrics(r)
+}
+
+// ObserveMessages records the numbers of gRPC request and response messages
+// since the previous call for the same stream. Call it every
+// [Chain.ReportingInterval] and at the end of a gRPC request. v is the result
+// of [Chain.Values] for the stream.
+func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
+	d, _ := r.Duration.Get()
+	s := c.findSeries(r, v, kindGRPCMessages, 0, 0, 0, d)
+	s.cells[0].sum.Add(requests)
+	s.cells[1].sum.Add(responses)
+}
+
+// Values holds the results of a chain's CEL expressions for one record, in an
+// opaque encoding. See [Chain.Values].
+type Values string
+
+// Dynamic reports whether the chain's configuration contains CEL expressions.
+// If it does not, the labels of a stream depend only on its source and
+// destination.
+func (c *Chain) Dynamic() bool { return len(c.config.expressions) > 0 }
+
+// Values evaluates the CEL expressions of the chain's configuration for r.
+func (c *Chain) Values(r *telemetry.Record) Values {
+	if !c.Dynamic() {
+		return ""
+	}
+	return Values(c.config.expressions.evaluate(r))
+}
+
+// A Connection records the metrics of one open TCP connection. It is not safe
+// for concurrent use.
+type Connection struct {
+	series                                   *series
+	reportedBytesSent, reportedBytesReceived uint64
+	chain                                    *Chain
+}
+
+// OpenTCP records that a TCP connection was opened and returns a Connection for
+// further reports. As in Istio, the labels are fixed at this point. Call it as
+// soon as both peers are known, or when the connection ends if that happens
+// first.
+func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
+	s := c.findSeries(r, c.Values(r), kindTCP, 0, 0, r.Flags, 0)
+	s.openConns.Add(1)
+	s.markUsed(c.mesh.opts.Now().Unix())
+	s.cells[0].sum.Add(1)
+	return Connection{series: s, chain: c}
+}
+
+// Report records the bytes transferred since the previous report. The wire byte
+// counts in r must be the totals for the connection so far.
+func (t *Connection) Report(r *telemetry.Record) {
+	if t.series == nil {
+		return
+	}
+	t.series.cells[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
+	t.series.cells[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
+	t.reportedBytesSent, t.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
+}
+
+// Close records the remaining bytes and counts the connection as closed.
+// Further calls do nothing.
+func (t *Connection) Close(r *telemetry.Record) {
+	if t.series == nil {
+		return
+	}
+	t.Report(r)
+	t.series.cells[1].sum.Add(1)
+	t.series.markUsed(t.chain.mesh.opts.Now().Unix())
+	t.series.openConns.Add(-1)
+	t.series = nil
+	t.chain.observeCustomMetrics(r)
+}
+
+// findSeries returns the series in which r is counted, and creates it if
+// necessary. In steady state it compares one key or acquires one read lock. It
+// does not allocate, although the evaluation of expressions, if there are any,
+// does.
+func (c *Chain) findSeries(
+	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
+	d time.Duration,
+) *series {
+	k := seriesKey{
+		config: c.config, source: r.Source, destination: r.Destination, service: r.Service, principal: r.PeerPrincipal,
+		exprValues: string(v), responseFlags: flags, responseCode: code, kind: sh, mtls: r.LocalPrincipal != "",
+	}
+	if sh == kindHTTP && r.GRPC {
+		k.grpcStatus, k.isGRPC = grpc, true
+	}
+	if r.Service == nil || c.config.hostFallback || isSpecialCluster(r.UpstreamCluster) {
+		_, k.destinationName, _ = destinationService(r, c.config.hostFallback)
+	}
+	now := r.Start.Unix() + int64(d/time.Second)
+	sd := &c.mesh.shards[k.shardIndex()]
+	if last := sd.lastHit.Load(); last != nil && last.key == k {
+		if last.markUsed(now); !last.deleted.Load() { // the order matters; see sweepLocked
+			return last.series
+		}
+	}
+	sd.mu.RLock()
+	e := sd.entries[k]
+	if e != nil {
+		// Touch under the read lock, because the sweep decides on expiry under
+		// the write lock.
+		e.markUsed(now)
+	}
+	sd.mu.RUnlock()
+	if e == nil {
+		return c.mesh.findOrCreateSeries(k, r, now)
+	}
+	if !e.isOverflow {
+		sd.lastHit.Store(e)
+	}
+	return e.series
+}
+
+// shardIndex returns the index of the shard that caches k. It hashes the fields
+// that vary most between concurrent requests.
+func (k *seriesKey) shardIndex() uint64 {
+	h := uint64(uintptr(unsafe.Pointer(k.source))) ^ uint64(uintptr(unsafe.Pointer(k.destination)))<<1 ^
+		uint64(uintptr(unsafe.Pointer(k.service)))<<2 ^ uint64(k.responseCode)<<4 ^ uint64(k.responseFlags)<<5
+	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing; keep the top six bits
+}
+
+// findOrCreateSeries returns the series for a key that is not cached, and
+// caches it. If only the pointers in k are new, it finds the existing series by
+// its labels. Otherwise it creates a series, or returns the overflow series if
+// the limit is reached.
+//
+// When there are more distinct keys than the cache can hold, many requests
+// reach this function, so finding an existing series needs only the read lock
+// on m.mu.
+func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *series {
+	// Compute the ID before locking, because that takes longer than the rest of
+	// this function.
+	id := computeSeriesID(&k, r)
+	m.mu.RLock()
+	s := m.existingSeriesLocked(id, &k)
+	if s != nil {
+		m.cacheSeries(k, s, now)
+	}
+	m.mu.RUnlock()
+	if s != nil {
+		return s
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	wall := m.opts.Now()
+	if wall.Sub(m.lastSweep) >= 10*sweepInterval { // no scrape has triggered a sweep
+		m.sweepLocked(wall, noIdleLimit)
+	}
+	s = m.seriesByLabels[id]
+	if s == nil {
+		if len(m.seriesByLabels) >= m.opts.MaxSeries && wall.Sub(m.lastSweep) >= sweepIntervalWhenFull {
+			// Do not sweep on every miss, because a sweep scans all series.
+			m.sweepLocked(wall, shortIdleTimeout)
+		}
+		if len(m.seriesByLabels) >= m.opts.MaxSeries {
+			s = m.overflowSeriesLocked(k)
+		} else {
+			s = m.newSeries(id)
+			m.seriesByLabels[id] = s
+		}
+	}
+	s.idleTimeoutSeconds = k.idleSeconds(m)
+	m.cacheSeries(k, s, now)
+	return s
+}
+
+// idleSeconds returns how long the series for k is kept without being used, in
+// seconds.
+func (k *seriesKey) idleSeconds(m *Mesh) int64 {
+	return int64(cmp.Or(k.config.idleTimeout, m.opts.Idle) / time.Second)
+}
+
+// existingSeriesLocked returns the series for id, or the overflow series if the
+// limit is reached, provided that nothing needs to be modified. It returns nil
+// if the caller must acquire the write lock to create a series, change its idle
+// timeout or run a sweep. The caller must hold m.mu for reading.
+func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
+	since := m.opts.Now().Sub(m.lastSweep)
+	s := m.seriesByLabels[id]
+	if s == nil && len(m.seriesByLabels) >= m.opts.MaxSeries && since < sweepIntervalWhenFull {
+		if s = m.overflowSeries[k.kind]; s != nil {
+			m.overflowCount.Add(1)
+		}
+	}
+	if s == nil || s.idleTimeoutSeconds != k.idleSeconds(m) || since >= 10*sweepInterval {
+		return nil
+	}
+	return s
+}
+
+// cacheSeries records that k maps to s. The caller must hold m.mu, so that a
+// sweep cannot run concurrently.
+//
+// Peers can be replaced faster than keys expire, so a full shard evicts an
+// arbitrary key. The evicted key's series is kept and can still be found by its
+// labels.
+func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
+	s.markUsed(max(now, m.opts.Now().Unix()))
+	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
+	e := &seriesCacheEntry{key: k, series: s}
+	e.recentlyUsed.Store(true)
+	sd := &m.shards[k.shardIndex()]
+	sd.mu.Lock()
+	defer sd.mu.Unlock()
+	if _, cached := sd.entries[k]; !cached && len(sd.entries) >= max(cachedKeysPerSeries*m.opts.MaxSeries/numShards, 1) {
+		for old := range sd.entries { // evict an arbitrary key
+			delete(sd.entries, old)
+			break
+		}
+	}
+	sd.entries[k] = e
+}
+
+// computeSeriesID renders the labels of r for each metric of k's series kind,
+// with the rules of k's configuration applied.
+func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
+	labels := peerLabels(r, k.config.hostFallback)
+	switch k.kind {
+	case kindHTTP:
+		labels = append(labels, httpLabels(r)...)
+	case kindTCP:
+		labels = append(labels, tcpLabels(r)...)
+	}
+	id, values := seriesID{kind: k.kind}, splitValues(k.exprValues)
+	for i, metric := range metricsByKind[k.kind] {
+		if same := k.config.sameLabelsAs[metric]; same != metric {
+			id.labels[i] = id.labels[slices.Index(metricsByKind[k.kind], same)]
+			continue
+		}
+		if rules := k.config.overrideRules[metric]; isMetricDropped(rules, values) {
+			id.labels[i] = droppedLabels
+		} else {
+			id.labels[i] = applyLabelOverrides(rules, labels, values)
+		}
+	}
+	return id
+}
+
+func (m *Mesh) newSeries(id seriesID) *series {
+	s := &series{}
+	for i, metric := range metricsByKind[id.kind] {
+		s.cells[i] = m.getOrCreateCellLocked(cellID{metric, id.labels[i]})
+		s.cells[i].refCount++
+	}
+	return s
+}
+
+func (m *Mesh) getOrCreateCellLocked(id cellID) *metricCell {
+	if c := m.metricCells[id]; c != nil {
+		return c
+	}
+	c := &metricCell{id: id}
+	if isHistogram(id.metric) {
+		c.histogram = newHistogram(m.bucketBounds[id.metric])
+	}
+	if id.labels != droppedLabels {
+		m.metricCells[id] = c
+	}
+	return c
+}
+
+// overflowSeriesLocked returns the series that counts the requests beyond the
+// MaxSeries limit, and counts the overflow. The series does not identify the
+// peers, but it keeps the totals correct. The caller must hold m.mu for
+// writing.
+func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
+	if m.overflowCount.Add(1) == 1 {
+		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
+			"series with the label value unknown. "+
+			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a "+
+			"Telemetry resource",
+			"label_sets", m.opts.MaxSeries)
+	}
+	s := m.overflowSeries[k.kind]
+	if s == nil {
+		s = m.newSeries(computeSeriesID(&seriesKey{config: defaultStatsConfig, kind: k.kind},
+			&telemetry.Record{GRPC: k.isGRPC}))
+		s.isOverflow = true
+		m.overflowSeries[k.kind] = s
+	}
+	return s
+}
+
+func (m *Mesh) forEachShard(f func(*seriesCacheShard)) {
+	for i := range m.shards {
+		m.shards[i].mu.Lock()
+		f(&m.shards[i])
+		m.shards[i].mu.Unlock()
+	}
+}
+
+// keysPerSeries is the average number of cached keys allowed per series. With
+// the default MaxSeries this permits 100,000 keys, which use 30 MB.
+const cachedKeysPerSeries = 10
+
+// sweepIntervalWhenFull is the minimum interval between the sweeps that try to
+// free capacity while the series limit is reached.
+const sweepIntervalWhenFull = sweepInterval / 6
+
+// sweepInterval is the minimum interval between the sweeps that scrapes trigger
+// to remove idle series. It is short enough to enforce the idle timeout to
+// within a tenth.
+const sweepInterval = time.Minute
+
+// shortIdleTimeout is how long an unused series is kept while there are many
+// series, which makes scrapes large. It is twice Prometheus's lookback period
+// of 5 minutes, so that queries over a recent window do not lose their last
+// samples.
+const shortIdleTimeout = 10 * time.Minute
+
+// noIdleLimit is the maxIdle value for a sweep that applies only the configured
+// idle timeouts.
+const noIdleLimit time.Duration = math.MaxInt64
+
+func (m *Mesh) sweepIdleSeries(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case now.Sub(m.lastSweep) < sweepInterval:
+	case len(m.seriesByLabels) > m.opts.MaxSeries/2:
+		m.sweepLocked(now, shortIdleTimeout)
+	default:
+		m.sweepLocked(now, noIdleLimit)
+	}
+}
+
+// sweepLocked removes the series that have been unused for longer than maxIdle
+// or their configured idle timeout, whichever is shorter. The caller must hold
+// m.mu for writing.
+//
+// No count is lost to a concurrent sweep. A request that finds a series in a
+// shard's map marks the series as used while it holds the shard's lock. Either
+// that happens before the sweep visits the shard, and the series is kept, or
+// the key has been removed, and the request waits for the sweep in
+// findOrCreateSeries.
+//
+// A request that finds a series through a shard's lastHit holds no lock. It
+// marks the series as used and then checks the deleted flag, while the sweep
+// sets the deleted flag and then checks for use again. At least one side sees
+// the other's write.
+//
+// Keys are removed sooner than series, as soon as they go unused for one sweep,
+// because they keep the configuration that they were built from in memory.
+func (m *Mesh) sweepLocked(now time.Time, maxIdle time.Duration) {
+	m.lastSweep = now
+	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
+	m.forEachShard(func(sh *seriesCacheShard) {
+		if last := sh.lastHit.Load(); last != nil &&
+			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
+			sh.lastHit.Store(nil) // let the entry be garbage collected
+		}
+		for k, e := range sh.entries {
+			// A key that overflowed may fit within the limit now.
+			if !e.recentlyUsed.Swap(false) || e.isExpired(unix, maxIdleSeconds) || e.isOverflow {
+				delete(sh.entries, k)
+			}
+		}
+	})
+	for id, s := range m.seriesByLabels {
+		if !s.isExpired(unix, maxIdleSeconds) {
+			continue
+		}
+		s.deleted.Store(true)
+		if !s.isExpired(unix, maxIdleSeconds) {
+			s.deleted.Store(false)
+			continue
+		}
+		delete(m.seriesByLabels, id)
+		for _, c := range s.cells[:len(metricsByKind[id.kind])] {
+			if c.refCount--; c.refCount == 0 {
+				m.releaseExemplars(c)
+				delete(m.metricCells, c.id)
+			}
+		}
+	}
+}

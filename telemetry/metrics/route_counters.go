@@ -1,0 +1,201 @@
+package metrics
+
+import (
+	"cmp"
+	"maps"
+	"math/bits"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// Routes counts requests by route, but only while a client such as "waypoint
+// top" is polling the admin port. These counters are not regular metrics so
+// that, the rest of the time, a request costs only one atomic load.
+//
+// The zero value starts counting at the first call to [Routes.Snapshot] and
+// stops 30 seconds after the last one. All methods are safe for concurrent use.
+// [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
+type Routes struct {
+	enabled atomic.Bool
+
+	mu        sync.RWMutex
+	byRoute   map[RouteKey]*routeCounters
+	callers   map[CallerKey]*callerCounters
+	stopTimer *time.Timer
+	startedAt time.Time
+}
+
+// A RouteKey identifies a route of a Service. Service and Port are those that
+// the client called. TCP sessions have the route "tcp".
+type RouteKey struct {
+	Service string `json:"service"`
+	Port    uint16 `json:"port"`
+	Route   string `json:"route"`
+	// Backend is the Service that the route sent the requests to, if that is a
+	// different one.
+	Backend string `json:"backend,omitempty"`
+}
+
+// RouteCounts are the requests of one route since counting began. Errors are
+// those for which [telemetry.Record.Failed] is true; a denial is not an error.
+type RouteCounts struct {
+	RouteKey
+	Requests uint64 `json:"requests"`
+	Errors   uint64 `json:"errors"`
+	Denied   uint64 `json:"denied"`
+	// Durations is the latency histogram of the requests that were not denied.
+	// Empty buckets are omitted.
+	Durations []DurationCount `json:"durations"`
+}
+
+// A DurationCount is one bucket of a latency histogram. Count is the number of
+// requests that took at most Micros microseconds and longer than the previous
+// bucket's bound.
+type DurationCount struct {
+	Micros uint64 `json:"us"`
+	Count  uint64 `json:"count"`
+}
+
+type routeCounters struct {
+	requests, errors, denied atomic.Uint64
+	durations                [numDurationBuckets]atomic.Uint64
+}
+
+const (
+	// routeWatchTimeout is how long counting continues after a call to
+	// [Routes.Snapshot].
+	routeWatchTimeout = 30 * time.Second
+	// maxRoutes limits the number of routes that are counted separately.
+	// Further routes are counted together as "other".
+	maxRoutes = 2000
+
+	// bucketsPerOctave is the number of duration buckets per power of two. With
+	// eight, a quantile is accurate to within one eighth.
+	bucketsPerOctave   = 8
+	numDurationBuckets = 40 * bucketsPerOctave // covers durations of up to two weeks
+)
+
+// On reports whether requests are currently being counted.
+func (t *Routes) On() bool { return t != nil && t.enabled.Load() }
+
+// Observe counts one completed request or TCP session. Call it only if
+// [Routes.On] returns true.
+func (t *Routes) Observe(r *telemetry.Record) {
+	k := routeKeyFor(r)
+	t.observeCaller(r, k.Service)
+	t.mu.RLock()
+	c := t.byRoute[k]
+	t.mu.RUnlock()
+	if c == nil {
+		if c = t.getOrCreateCounters(k); c == nil {
+			return
+		}
+	}
+	c.requests.Add(1)
+	switch {
+	case r.Denied():
+		c.denied.Add(1)
+		return
+	case r.Failed():
+		c.errors.Add(1)
+	}
+	d, _ := r.Duration.Get()
+	c.durations[durationBucket(uint64(d.Microseconds()))].Add(1)
+}
+
+func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byRoute == nil {
+		return nil // counting has just stopped
+	}
+	if len(t.byRoute) >= maxRoutes && t.byRoute[k] == nil {
+		k = RouteKey{Route: "other"}
+	}
+	if t.byRoute[k] == nil {
+		t.byRoute[k] = &routeCounters{}
+	}
+	return t.byRoute[k]
+}
+
+func routeKeyFor(r *telemetry.Record) RouteKey {
+	k := RouteKey{
+		Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(),
+		Route: cmp.Or(r.RouteName, "-"),
+	}
+	if r.Protocol == "" {
+		k.Route = "tcp"
+	}
+	return k
+}
+
+// durationBucket returns the bucket index for a duration of us microseconds.
+// Each duration below eight microseconds has its own bucket, and above that
+// there are eight buckets per power of two.
+func durationBucket(us uint64) int {
+	if us < bucketsPerOctave {
+		return int(us)
+	}
+	octave := bits.Len64(us) - 4 // 8 to 15 is octave 0
+	return min(bucketsPerOctave+octave*bucketsPerOctave+int(us>>octave)-bucketsPerOctave, numDurationBuckets-1)
+}
+
+// bucketUpperBound returns the longest duration, in microseconds, that falls
+// into bucket i.
+func bucketUpperBound(i int) uint64 {
+	if i < bucketsPerOctave {
+		return uint64(i)
+	}
+	octave, part := (i-bucketsPerOctave)/bucketsPerOctave, uint64(i%bucketsPerOctave)
+	return (bucketsPerOctave+part+1)<<octave - 1
+}
+
+// Snapshot returns the counts for all routes, busiest first, and the time at
+// which counting started. It also starts counting if necessary, and keeps
+// counting enabled for the next 30 seconds.
+func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
+	if t == nil {
+		return nil, time.Time{}
+	}
+	t.mu.Lock()
+	if t.byRoute == nil {
+		t.byRoute, t.startedAt = map[RouteKey]*routeCounters{}, time.Now()
+		t.callers = map[CallerKey]*callerCounters{}
+		t.stopTimer = time.AfterFunc(routeWatchTimeout, t.stopCounting)
+		t.enabled.Store(true)
+	} else {
+		t.stopTimer.Reset(routeWatchTimeout)
+	}
+	all := maps.Clone(t.byRoute)
+	since = t.startedAt
+	t.mu.Unlock()
+	for k, c := range all {
+		r := RouteCounts{RouteKey: k, Errors: c.errors.Load(), Denied: c.denied.Load(), Durations: []DurationCount{}}
+		// Load requests last. Observe increments it first, so a snapshot never
+		// has more errors than requests.
+		r.Requests = c.requests.Load()
+		for i := range c.durations {
+			if n := c.durations[i].Load(); n > 0 {
+				r.Durations = append(r.Durations, DurationCount{bucketUpperBound(i), n})
+			}
+		}
+		counts = append(counts, r)
+	}
+	slices.SortFunc(counts, func(a, b RouteCounts) int {
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Service, b.Service),
+			cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
+	})
+	return counts, since
+}
+
+// stop disables counting and discards all counts.
+func (t *Routes) stopCounting() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.enabled.Store(false)
+	t.byRoute, t.callers = nil, nil
+}

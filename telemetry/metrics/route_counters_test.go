@@ -1,0 +1,104 @@
+package metrics
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// TestDurationBuckets verifies that bucket bounds increase, and that each
+// duration falls into a bucket whose bound is at most one eighth above it.
+func TestDurationBuckets(t *testing.T) {
+	last := -1
+	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
+		i := durationBucket(us)
+		bound := bucketUpperBound(i)
+		if bound < us || bound > us+us/8+1 || i < last {
+			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d)", us, i, bound, last)
+		}
+		last = i
+	}
+	if i := durationBucket(1 << 60); i != numDurationBuckets-1 {
+		t.Errorf("a very long one is in bucket %d", i)
+	}
+}
+
+func TestRoutesCountOnlyWhileWatched(t *testing.T) {
+	r := &Routes{}
+	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
+		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0",
+			Duration:        telemetry.MillisOf(d),
+			Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"},
+			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80")}
+		for _, c := range change {
+			c(&x)
+		}
+		if r.On() {
+			r.Observe(&x)
+		}
+	}
+	request(200, 1) // not counted before the first Snapshot
+	if got, _ := r.Snapshot(); got != nil {
+		t.Errorf("%+v", got)
+	}
+	request(200, 100*time.Microsecond)
+	request(404, 100*time.Microsecond)
+	request(503, time.Millisecond)
+	request(200, time.Millisecond, func(x *telemetry.Record) { x.GRPC, x.GRPCStatus = true, telemetry.GRPC(14) })
+	request(403, time.Second, func(x *telemetry.Record) { x.Authz = telemetry.Authz{Verdict: &telemetry.Verdict{}} })
+	request(0, time.Second, func(x *telemetry.Record) {
+		*x = telemetry.Record{
+			FilterChain:     "inbound-vip|9000|tcp|db.shop.svc.cluster.local",
+			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:9000"),
+		}
+	})
+	got, since := r.Snapshot()
+	if time.Since(since) > time.Minute {
+		t.Errorf("since %v", since)
+	}
+	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
+		"tcp } 1 0 0 [{0 1}]}]"
+	if fmt.Sprint(got) != want {
+		t.Errorf("got  %v\nwant %v", got, want)
+	}
+	r.stopCounting()
+	if r.On() {
+		t.Error("it goes on")
+	}
+	request(200, 1)
+	if got, _ := r.Snapshot(); got != nil {
+		t.Errorf("what was before is still there: %v", got)
+	}
+	for i := range 2 * maxRoutes {
+		request(200, 1, func(x *telemetry.Record) { x.RouteName = fmt.Sprint(i) })
+	}
+	if got, _ := r.Snapshot(); len(got) != maxRoutes+1 || got[0].Route != "other" || got[0].Requests != maxRoutes {
+		t.Errorf("%d routes, first %v", len(got), got[0])
+	}
+}
+
+func TestRoutesCountUnderTheCalledService(t *testing.T) {
+	var r Routes
+	r.Snapshot()
+	defer r.stopCounting()
+	record := telemetry.Record{
+		FilterChain: "inbound-vip|80|http|payments", Service: &telemetry.Service{Host: "canary"},
+		PeerPrincipal: "web", Protocol: "HTTP/1.1", ResponseCode: 503,
+	}
+	r.Observe(&record)
+	record.ResponseCode, record.Authz.Verdict = 403, &telemetry.Verdict{Policy: "shop/deny"}
+	r.Observe(&record)
+
+	routes, _ := r.Snapshot()
+	if want := (RouteKey{Service: "payments", Route: "-", Backend: "canary"}); len(routes) != 1 ||
+		routes[0].RouteKey != want {
+		t.Errorf("routes = %+v, want only %+v", routes, want)
+	}
+	want := CallerCounts{CallerKey{"web", "payments"}, 2, 1, 1, "shop/deny"}
+	if got := r.Callers(); len(got) != 1 || got[0] != want {
+		t.Errorf("callers = %+v, want only %+v", got, want)
+	}
+}

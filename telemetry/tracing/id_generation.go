@@ -1,0 +1,122 @@
+package tracing
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"sync"
+)
+
+// An idPool provides random ID strings of a fixed length. It generates them in
+// batches, as substrings of one string, because a separate allocation per ID
+// would be a third of a request's allocations. Retaining one ID retains its
+// whole batch.
+type idPool struct {
+	idLength      int
+	generateBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
+	unusedIDs     sync.Pool                    // *string: the rest of a batch
+}
+
+func newIDPool(length int, fill func(g *rand.ChaCha8) string) *idPool {
+	return &idPool{idLength: length, generateBatch: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }}}
+}
+
+func (s *idPool) nextID() string {
+	left := s.unusedIDs.Get().(*string)
+	if *left == "" {
+		g := rngPool.Get().(*rand.ChaCha8)
+		*left = s.generateBatch(g)
+		rngPool.Put(g)
+	}
+	text := (*left)[:s.idLength]
+	*left = (*left)[s.idLength:]
+	s.unusedIDs.Put(left)
+	return text
+}
+
+// idsPerBatch is the number of IDs that an idPool generates at a time.
+const idsPerBatch = 16
+
+// The layout of a traceparent value. Most traces that start at the proxy are
+// not sampled, so their IDs appear only in propagation headers. The IDs of a
+// root span are therefore generated directly as an unsampled traceparent value.
+// The other header formats use substrings of that value, and the numeric IDs
+// are parsed from it only for a span that is exported.
+const (
+	traceparentLength = 55 // 00-<32 digits>-<16 digits>-00
+	traceIDOffset     = 3
+	traceIDLowOffset  = 19
+	spanIDOffset      = 36
+	spanIDEnd         = 52
+)
+
+// zipkinRootIDs and otelRootIDs provide the IDs of new root spans. As in Envoy,
+// a Zipkin root span uses the lower half of the trace ID as its span ID, and an
+// OpenTelemetry root span has an independent one.
+var (
+	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+		return generateRootTraceparents(g, false)
+	})
+	otelRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+		return generateRootTraceparents(g, true)
+	})
+)
+
+func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
+	var text [idsPerBatch * traceparentLength]byte
+	for i := range idsPerBatch {
+		s := text[i*traceparentLength:][:traceparentLength]
+		copy(s, "00-")
+		putHex64(s[traceIDOffset:], randomNonZero(g))
+		putHex64(s[traceIDLowOffset:], randomNonZero(g))
+		s[spanIDOffset-1] = '-'
+		if separateSpanID {
+			putHex64(s[spanIDOffset:], randomNonZero(g))
+		} else {
+			copy(s[spanIDOffset:], s[traceIDLowOffset:spanIDOffset-1])
+		}
+		copy(s[spanIDEnd:], "-00")
+	}
+	return string(text[:])
+}
+
+// randomNonZero returns a random number from g that is not zero, because zero
+// means "no ID" in every trace context format.
+func randomNonZero(g *rand.ChaCha8) uint64 {
+	for {
+		if v := g.Uint64(); v != 0 {
+			return v
+		}
+	}
+}
+
+func randomNonZeroID() uint64 {
+	g := rngPool.Get().(*rand.ChaCha8)
+	defer rngPool.Put(g)
+	return randomNonZero(g)
+}
+
+// parseRootIDs sets the numeric trace and span IDs of c from c.rootTraceparent.
+func (c *spanContext) parseRootIDs() {
+	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowOffset])
+	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowOffset : spanIDOffset-1])
+	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEnd])
+}
+
+// putHex64 writes v to the first 16 bytes of dst as hexadecimal digits.
+func putHex64(dst []byte, v uint64) {
+	binary.BigEndian.PutUint64(dst, hexDigits32(uint32(v>>32)))
+	binary.BigEndian.PutUint64(dst[8:16], hexDigits32(uint32(v))) // the lower 32 bits
+}
+
+// hexDigits32 returns the eight ASCII hexadecimal digits of v packed into a
+// uint64, with the most significant digit in the highest byte. It computes all
+// digits in parallel, because each request needs dozens of digits for its
+// request ID and trace ID.
+func hexDigits32(v uint32) uint64 {
+	x := uint64(v)
+	x = (x | x<<16) & 0x0000ffff0000ffff
+	x = (x | x<<8) & 0x00ff00ff00ff00ff
+	x = (x | x<<4) & 0x0f0f0f0f0f0f0f0f // one nibble per byte
+	letters := (x + 0x0606060606060606) >> 4 & 0x0101010101010101
+	return x + 0x3030303030303030 + letters*('a'-'0'-10)
+}

@@ -1,0 +1,83 @@
+package tracing
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestGRPCStatusTags verifies that a response's grpc-status is added to the
+// span for any kind of client, whether gRPC, gRPC-Web or a browser. The value
+// in the trailers takes precedence, and codes that Envoy attributes to the
+// server mark the span as an error.
+func TestGRPCStatusTags(t *testing.T) {
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	defer closeProvider(t, p)
+	tr := newTracer(t, p, zipkinTracingJSON(""))
+	for _, c := range []struct {
+		head, trailer         headerMap
+		status, message, fail string
+	}{
+		{head: headerMap{"content-type": "application/json"}},
+		{
+			head: headerMap{"grpc-status": "13", "grpc-message": "so it is"}, status: "13",
+			message: "so it is", fail: "true",
+		},
+		{head: headerMap{"grpc-status": "0"}, trailer: headerMap{"grpc-status": "5"}, status: "5"},
+		{head: headerMap{"grpc-status": "2"}, trailer: headerMap{"checksum": "1"}, status: "2", fail: "true"},
+		{head: headerMap{"grpc-status": "odd"}, status: "odd"},
+		{head: headerMap{"grpc-status": "8"}, status: "8", fail: "by its tag alone"},
+	} {
+		r := sampleRecord()
+		r.ResponseHeaders = c.head
+		if c.trailer != nil {
+			r.ResponseTrailers = c.trailer
+		}
+		got := map[string]string{}
+		tags, failed := tr.buildTags(r)
+		for _, tag := range tags {
+			got[tag.name] = tag.value
+		}
+		if got["grpc.status_code"] != c.status || got["grpc.message"] != c.message ||
+			(got["error"] == "true") != (c.fail != "") || failed != (c.fail == "true") {
+			t.Errorf("head %v, trailers %v: failed %t, %v", c.head, c.trailer, failed, got)
+		}
+	}
+}
+
+// TestClientDisconnectIsNotServerFailure verifies that, as in Envoy, a request
+// whose client disconnected before the response gets the "error" tag but not
+// the error status.
+func TestClientDisconnectIsNotServerFailure(t *testing.T) {
+	p := NewProvider(testOptions(collectorDialerTo("127.0.0.1:1")))
+	defer closeProvider(t, p)
+	r := sampleRecord()
+	r.ResponseCode = 0
+	tags, failed := newTracer(t, p, zipkinTracingJSON("")).buildTags(r)
+	if failed || !slices.ContainsFunc(tags, func(t spanTag) bool { return t.name == "error" && t.value == "true" }) {
+		t.Errorf("failed %t, tags %v", failed, tags)
+	}
+}
+
+// TestInvalidUTF8SpanNameIsSanitized verifies that a span name with invalid
+// UTF-8 from a client does not cause the rest of its batch to be lost.
+func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
+	addr, recv := serveOTLP(t)
+	p := NewProvider(testOptions(collectorDialerTo(addr)))
+	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{",
+		`{"operation":"to %REQ(X-USER)%",`, 1))
+	for _, user := range []string{"alice", "b\xffb"} {
+		r := sampleRecord()
+		r.RequestHeaders = headerMap{"x-user": user}
+		s := tr.Start(headerMap{}, Sampled)
+		s.Finish(r, "")
+	}
+	closeProvider(t, p)
+	if c := p.Counts(); c != (Counts{Sent: 2}) {
+		t.Fatalf("counts %+v", c)
+	}
+	spans := (<-recv.requests).ResourceSpans[0].ScopeSpans[0].Spans
+	if spans[0].Name != "to alice" || spans[1].Name != "to b\uFFFDb" {
+		t.Errorf("names %q and %q", spans[0].Name, spans[1].Name)
+	}
+}

@@ -1,0 +1,83 @@
+package tracing
+
+import (
+	"bytes"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// A logBuffer collects log output without timestamps. It is safe for concurrent
+// use.
+type logBuffer struct {
+	mu sync.Mutex
+	bytes.Buffer
+}
+
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.Buffer.Write(b)
+}
+
+func (l *logBuffer) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Attr{}
+		}
+		return a
+	}}))
+}
+
+func (l *logBuffer) takeOutput() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	text := l.String()
+	l.Reset()
+	return text
+}
+
+// TestLogNamesProviderAndCluster verifies that each tracing warning names the
+// provider, the collector's cluster and the error.
+func TestLogNamesProviderAndCluster(t *testing.T) {
+	log := &logBuffer{}
+	z := startZipkin(t)
+	z.responseStatus = http.StatusForbidden
+	o := testOptions(collectorDialerTo(z.Listener.Addr().String()))
+	o.Log = log.logger()
+	p := NewProvider(o)
+	span := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
+	span.Finish(sampleRecord(), "op")
+	closeProvider(t, p)
+	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
+	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
+		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.takeOutput()) != want {
+		t.Errorf("no line %s", want)
+	}
+
+	datadog := parseTracingConfig(t,
+		`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig",
+		"collector_cluster":"outbound|8126||agent.obs.svc.cluster.local"}}}`)
+	for range 400 { // simulate 400 services
+		if _, _, err := p.Tracer(datadog, DefaultRequestID); err == nil {
+			t.Fatal("Datadog is supported")
+		}
+	}
+	if got, want := log.takeOutput(),
+		`level=WARN msg="tracing is disabled because its configuration is not supported" provider=envoy.tracers.datadog `+
+			`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
+		t.Errorf("logged %s, want %s", got, want)
+	}
+	if _, _, err := p.Tracer(parseTracingConfig(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`,
+		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := log.takeOutput(), `level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
+		zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(got) !=
+		want {
+		t.Errorf("logged %s, want %s", got, want)
+	}
+	closeProvider(t, p)
+}

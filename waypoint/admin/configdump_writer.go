@@ -1,0 +1,165 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"io"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+)
+
+const typeURLPrefix = "type.googleapis.com/"
+
+// writeDump writes configs to w as the JSON of an envoy.admin.v3.ConfigDump. It
+// streams one element at a time, because the dump for 10,000 Services is
+// hundreds of megabytes.
+func writeConfigDump(w io.Writer, configs []proto.Message) error {
+	d := &configDumpWriter{w: w}
+	d.writeString("{\n \"configs\": ")
+	d.writeList(len(configs), jsonIndent, func(i int, prefix string) {
+		d.writeObject(typeURLPrefix+string(proto.MessageName(configs[i])), configs[i].ProtoReflect(), nil, prefix)
+	})
+	d.writeString("\n}\n")
+	return d.err
+}
+
+// A dumpWriter streams a config dump as indented JSON, and keeps the first
+// error. In its methods, prefix is the indentation of the line on which the
+// value begins.
+type configDumpWriter struct {
+	w   io.Writer
+	buf bytes.Buffer
+	err error
+}
+
+func (d *configDumpWriter) recordError(err error) { d.err = cmp.Or(d.err, err) }
+
+func (d *configDumpWriter) writeString(s string) {
+	if d.err == nil {
+		_, d.err = io.WriteString(d.w, s)
+	}
+}
+
+// writeIndented writes the JSON value b, indented by prefix.
+func (d *configDumpWriter) writeIndented(b []byte, prefix string) {
+	d.buf.Reset()
+	d.recordError(json.Indent(&d.buf, b, prefix, jsonIndent))
+	d.writeString(d.buf.String())
+}
+
+func (d *configDumpWriter) writeList(n int, prefix string, element func(i int, prefix string)) {
+	d.writeString("[")
+	for i := range n {
+		if i > 0 {
+			d.writeString(",")
+		}
+		d.writeString("\n" + prefix + jsonIndent)
+		element(i, prefix+jsonIndent)
+	}
+	d.writeString("\n" + prefix + "]")
+}
+
+// writeMessage writes m as JSON. It marshals a small message in one step, and
+// streams a large one field by field.
+func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
+	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxWholeDecodeBytes &&
+		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
+		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
+			d.writeLargeAny(a, mt.New(), prefix)
+			return
+		}
+	}
+	// Well-known types such as Any and Struct have special JSON forms that
+	// cannot be written field by field.
+	if m.Descriptor().ParentFile().Package() != "google.protobuf" && proto.Size(m.Interface()) > maxWholeDecodeBytes {
+		d.writeObject("", m, nil, prefix)
+		return
+	}
+	b, err := marshalProtoJSON(m.Interface())
+	d.recordError(err)
+	d.writeIndented(b, prefix)
+}
+
+// encodedLists holds the serialized elements of a message's repeated fields, by
+// field number.
+type encodedRepeatedFields map[protowire.Number][][]byte
+
+// writeLargeAny writes a while decoding only one list element of its message at
+// a time. rest must be an empty message of that type, and receives the other
+// fields.
+func (d *configDumpWriter) writeLargeAny(a *anypb.Any, rest protoreflect.Message, prefix string) {
+	lists := encodedRepeatedFields{}
+	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
+		if fd := rest.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
+			lists[f.Number] = append(lists[f.Number], f.Value)
+		} else {
+			d.decodeMessage(f.Raw, rest)
+		}
+	})
+	if err == nil { // an active resource is well-formed
+		d.writeObject(a.GetTypeUrl(), rest, lists, prefix)
+	}
+}
+
+func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) protoreflect.Message {
+	d.recordError(proto.UnmarshalOptions{AllowPartial: true, Merge: true}.Unmarshal(raw, into.Interface()))
+	return into
+}
+
+// writeObject writes the fields of m, and the repeated fields that were
+// extracted into lists, in declaration order. If typeURL is not empty, it
+// writes the object as an Any.
+func (d *configDumpWriter) writeObject(typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string) {
+	inner, comma := prefix+jsonIndent, ""
+	member := func(name string) {
+		d.writeString(comma + "\n" + inner + `"` + name + `": `)
+		comma = ","
+	}
+	d.writeString("{")
+	if typeURL != "" {
+		member("@type")
+		d.writeString(`"` + typeURL + `"`)
+	}
+	for i := range m.Descriptor().Fields().Len() {
+		fd := m.Descriptor().Fields().Get(i)
+		encoded := lists[fd.Number()]
+		if len(encoded) == 0 && !m.Has(fd) {
+			continue
+		}
+		member(string(fd.Name()))
+		switch {
+		case len(encoded) > 0:
+			d.writeList(len(encoded), inner, func(i int, prefix string) {
+				d.writeMessage(d.decodeMessage(encoded[i], m.NewField(fd).List().NewElement().Message()), prefix)
+			})
+		case fd.Message() == nil || fd.IsMap():
+			d.writeField(m, fd, inner)
+		case fd.IsList():
+			l := m.Get(fd).List()
+			d.writeList(l.Len(), inner, func(i int, prefix string) { d.writeMessage(l.Get(i).Message(), prefix) })
+		default:
+			d.writeMessage(m.Get(fd).Message(), inner)
+		}
+	}
+	d.writeString("\n" + prefix + "}")
+}
+
+// writeField writes the value of the field fd of m by marshaling a message that
+// contains only that field.
+func (d *configDumpWriter) writeField(m protoreflect.Message, fd protoreflect.FieldDescriptor, prefix string) {
+	only := m.New()
+	only.Set(fd, m.Get(fd))
+	b, err := marshalProtoJSON(only.Interface())
+	d.recordError(err)
+	var fields map[string]json.RawMessage
+	d.recordError(json.Unmarshal(b, &fields))
+	d.writeIndented(fields[string(fd.Name())], prefix)
+}

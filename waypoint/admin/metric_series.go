@@ -1,0 +1,31 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"text/tabwriter"
+)
+
+// serveSeries serves /series, as text or with ?format=json as JSON. It reports
+// the number of label sets in Istio's metrics, how many exceeded the limit, and
+// the labels with many values. Envoy has neither this endpoint nor a limit.
+func (s *Server) serveMetricSeries(w http.ResponseWriter, r *http.Request) {
+	c := s.sources.Registry().Mesh.Cardinality()
+	if r.URL.Query().Get("format") == "json" {
+		writeJSONValue(w, c)
+		return
+	}
+	w.Header().Set("Content-Type", contentTypeText)
+	_, _ = fmt.Fprintf(w,
+		"label sets: %d of %d; unused label sets expire after %v, or after %v when more than half of the limit "+
+			"is in use\n", c.LabelSets, c.Max, c.Idle, c.IdleWhenMany)
+	_, _ = fmt.Fprintf(w,
+		"label sets over the limit since startup: %d; their requests are counted in one series with the label "+
+			"value unknown\n\n", c.Refused)
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	_, _ = fmt.Fprintln(t, "label\tvalues")
+	for _, l := range c.Labels {
+		_, _ = fmt.Fprintf(t, "%s\t%d\n", l.Name, l.Values)
+	}
+	_ = t.Flush() // fails only if the client disconnected
+}

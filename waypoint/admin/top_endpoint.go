@@ -1,0 +1,94 @@
+package admin
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+)
+
+// A TopSnapshot is the response of /top. It holds cumulative totals, and
+// "waypoint top" shows the difference between two snapshots. Envoy has no such
+// endpoint.
+type TopSnapshot struct {
+	// Node is the xDS node ID, which contains the pod's name and namespace.
+	Node string `json:"node"`
+	// At is the time of the snapshot. Since is when route counting began.
+	// Policies and failures are counted from startup.
+	TakenAt       time.Time             `json:"at"`
+	CountingSince time.Time             `json:"since"`
+	Routes        []metrics.RouteCounts `json:"routes"`
+	Policies      []PolicyDecisionCount `json:"policies"`
+	// Callers are the counts by caller and Service, for the same period as
+	// Routes.
+	Callers []metrics.CallerCounts `json:"callers,omitempty"`
+	// ApplicationResponses count the 404 and 429 responses that came from
+	// applications. They are not failures.
+	ApplicationResponses []diagnosis.FailureCount `json:"application_responses,omitempty"`
+	// Failures counts the failed requests and TCP sessions by cause and
+	// destination, most recent first.
+	Failures []diagnosis.FailureCount `json:"failures"`
+	// Causes maps each cause in Failures to a short description.
+	CauseDescriptions map[failures.Cause]string `json:"causes"`
+	// Problems lists the ongoing problems of the waypoint itself, oldest first.
+	Problems []problems.Problem `json:"problems"`
+	// State is the state that /ready reports. NotReadyReason explains why the
+	// waypoint is not ready.
+	ServerState    string             `json:"state"`
+	NotReadyReason string             `json:"waiting,omitempty"`
+	ControlPlane   ControlPlaneStatus `json:"control"`
+	// Replicas is set only in a response that merges several replicas.
+	Replicas *ReplicaCoverage `json:"replicas,omitempty"`
+}
+
+// ControlPlaneStatus describes the connection to istiod.
+type ControlPlaneStatus struct {
+	Connected bool      `json:"connected"`
+	Since     time.Time `json:"since"`
+	// Error is the last connection error. It is set only while disconnected.
+	Error string `json:"error,omitempty"`
+}
+
+// A PolicyDecisionCount is the number of times that a policy produced a given
+// result. See metrics.Decisions.
+type PolicyDecisionCount struct {
+	Policy      string `json:"policy"`
+	Action      string `json:"action"`
+	Result      string `json:"result"`
+	Enforcement string `json:"enforcement"`
+	Decisions   uint64 `json:"decisions"`
+}
+
+// serveTop serves /top. Each request keeps route counting enabled for another
+// 30 seconds.
+func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
+	t := TopSnapshot{
+		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{}, Failures: s.sources.FailureLog().FailureGroups(),
+		CauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(), Problems: s.sources.Problems().Current(),
+	}
+	for i := range t.Failures {
+		t.CauseDescriptions[t.Failures[i].Cause] = t.Failures[i].Cause.Title()
+	}
+	if err := s.sources.Ready(); err != nil {
+		t.NotReadyReason = err.Error()
+	}
+	now := s.sources.XDS().Status()
+	t.ControlPlane = ControlPlaneStatus{Connected: now.Connected, Since: now.Since}
+	if !now.Connected {
+		t.ControlPlane.Error = now.LastError
+	}
+	t.Routes, t.CountingSince = s.sources.Registry().Routes.Snapshot()
+	t.Callers, t.ApplicationResponses = s.sources.Registry().Routes.Callers(),
+		s.sources.FailureLog().ApplicationResponses()
+	if t.Routes == nil {
+		t.Routes = []metrics.RouteCounts{}
+	}
+	for l, n := range s.sources.Registry().Decisions.All {
+		t.Policies = append(t.Policies, PolicyDecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
+	}
+	t.TakenAt = time.Now()
+	writeJSONValue(w, t)
+}

@@ -1,0 +1,80 @@
+package waypoint
+
+import (
+	"net"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// The methods in this file expose the state of a running server to the admin
+// port. Together with Ready and StartDrain, they implement admin.Proxy.
+
+// CompiledConfig returns the active configuration.
+func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
+
+// Report returns the unsupported-configuration report for the active
+// configuration.
+func (s *Server) SupportReport() *config.Report { return s.configUpdater.Report() }
+
+// Problems returns the list of current problems of the waypoint itself.
+func (s *Server) Problems() *problems.List { return s.problems }
+
+// Failures returns the log of failed requests and TCP sessions, with their
+// causes.
+func (s *Server) FailureLog() *diagnosis.Log { return s.telemetry.failureLog }
+
+// Clusters returns the manager of the upstream clusters and their connection
+// pools.
+func (s *Server) Clusters() *cluster.Manager { return s.clusters }
+
+// Secrets returns the certificate store.
+func (s *Server) Secrets() *identity.Store { return s.secrets }
+
+// XDS returns the xDS client that receives configuration from istiod.
+func (s *Server) XDS() *xdsclient.Client { return s.xds }
+
+// ReopenLogs reopens the access log files. Call it after log rotation.
+func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
+
+// Tap returns the tap that publishes completed requests to its subscribers.
+func (s *Server) Tap() *tap.Tap { return &s.telemetry.tap }
+
+// Registry returns the metrics registry.
+func (s *Server) Registry() *metrics.Registry { return s.telemetry.registry }
+
+// Node returns the xDS node that identifies this proxy to istiod.
+func (s *Server) Node() *corev3.Node { return s.cfg.Node }
+
+// Started returns the time at which the server was created.
+func (s *Server) StartTime() time.Time { return s.startTime }
+
+// Workloads returns the number of workloads received through workload
+// discovery.
+func (s *Server) WorkloadCount() int { return s.peerResolver.workloadTable.Len() }
+
+// ListenAddrs returns the addresses to which the listeners of the active
+// configuration are bound.
+func (s *Server) ListenAddrs() []net.Addr { return s.tunnelServer.Addresses() }
+
+// Connections returns the total number of HBONE connections accepted and the
+// number that are currently open.
+func (s *Server) ConnectionCounts() (accepted uint64, open int64) {
+	for _, a := range s.tunnelServer.Acceptors() {
+		accepted, open = accepted+a.Stats.Accepted.Load(), open+a.Stats.Active.Load()
+	}
+	return accepted, open
+}
+
+// Draining reports whether the server has started to drain.
+func (s *Server) Draining() bool { return s.httpEnv.Draining.Load() }

@@ -1,0 +1,111 @@
+package bootstrap
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// The settings that are specific to gowaypoint and unknown to Istio's agent.
+// Each is read from the environment or from ProxyConfig.proxyMetadata, which
+// istiod copies into the environment of the pods that it deploys.
+const (
+	gowaypointEnvPrefix = "GOWAYPOINT_"
+	envLogDenialReasons = gowaypointEnvPrefix + "ACCESS_LOG_REASON"
+	envLogFailures      = gowaypointEnvPrefix + "LOG_FAILURES" // default true
+	// A duration such as 10m.
+	envMaxConnectionAge     = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"
+	envMaxConnectionStreams = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
+	envConnectionJitter     = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
+	// comma-separated identities.
+	envTrustedGateways = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"
+	// Such as 127.0.0.1,169.254.10.0/24.
+	envDynamicDNSAllow = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
+)
+
+// defaultJitterPercent spreads the closing of connections that were opened
+// together, such as after a rollout, over a fifth of their lifetime.
+const defaultJitterPercent = 20
+
+// readGowaypointEnv reads the GOWAYPOINT_ settings and the Wasm fetch settings
+// into b. The environment takes precedence over ProxyConfig.proxyMetadata.
+func (b *Bootstrap) readGowaypointEnv(env envReader) {
+	for name, value := range b.ProxyConfig.GetProxyMetadata() {
+		if strings.HasPrefix(name, gowaypointEnvPrefix) && env.vars[name] == "" {
+			env.vars[name] = value
+		}
+	}
+	b.LogDenialReasons = env.getBool(envLogDenialReasons, false)
+	for host := range strings.SplitSeq(env.vars["WASM_INSECURE_REGISTRIES"], ",") {
+		if host = strings.TrimSpace(host); host != "" {
+			b.InsecureRegistries = append(b.InsecureRegistries, host)
+		}
+	}
+	b.readWasmLimits(env)
+	b.DisableFailureLog = !env.getBool(envLogFailures, true)
+	for id := range strings.SplitSeq(env.vars[envTrustedGateways], ",") {
+		if id = strings.TrimPrefix(strings.TrimSpace(id), "spiffe://"); id != "" {
+			b.TrustedGateways = append(b.TrustedGateways, id)
+		}
+	}
+	b.readDynamicDNSLimits(env)
+	b.ConnectionLifetime = compiled.ConnectionLifetime{
+		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
+		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
+			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), // fits in a uint32
+		Jitter: nonNegativeOrDefault(env, envConnectionJitter,
+			env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
+	}
+}
+
+// readWasmLimits reads the variables that restrict Wasm fetching in Istio's
+// agent. As in the agent, an invalid range is reported and the other ranges
+// still apply.
+func (b *Bootstrap) readWasmLimits(env envReader) {
+	const blocked, size = "BLOCKED_CIDRS_IN_WASM_FETCH", "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
+	for text := range strings.SplitSeq(env.vars[blocked], ",") {
+		text = strings.TrimSpace(text)
+		if p, err := netip.ParsePrefix(text); err == nil {
+			b.WasmBlockedRanges = append(b.WasmBlockedRanges, p)
+		} else if text != "" {
+			env.reports.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
+		}
+	}
+	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
+}
+
+// readDynamicDNSLimits reads the settings that control which addresses a
+// client-chosen host name may resolve to. HOST_IP is the node's address, which
+// istiod adds to the pod's environment.
+func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
+	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
+		b.NodeIP = a.Unmap()
+	}
+	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllow, nil,
+		func(text string) (list []netip.Prefix, err error) {
+			for part := range strings.SplitSeq(text, ",") {
+				part = strings.TrimSpace(part)
+				p, err := netip.ParsePrefix(part)
+				if a, bad := netip.ParseAddr(part); bad == nil {
+					p, err = a.Prefix(a.BitLen())
+				}
+				if err != nil {
+					return nil, err
+				}
+				list = append(list, p)
+			}
+			return list, nil
+		})
+}
+
+// nonNegativeOrDefault returns v, the value of the named variable. If v is
+// negative, it reports the variable and returns def.
+func nonNegativeOrDefault[T time.Duration | int | float64](env envReader, name string, v, def T) T {
+	if v >= 0 {
+		return v
+	}
+	env.reports.add(true, "env "+name, env.vars[name], "must not be negative; using the default")
+	return def
+}

@@ -1,0 +1,211 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrOverflow is returned when a circuit breaker rejects a request, which
+// results in a 503 with the response flag UO. The overflow has already been
+// counted in [Stats].
+var ErrCircuitBreakerOverflow = errors.New("circuit breaker overflow")
+
+// unlimited is the value that istiod sends for a circuit breaker without a
+// limit.
+const noBreakerLimit = math.MaxUint32
+
+// tryIncrement increments active unless the result would exceed limit, and
+// reports whether it did.
+func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
+	if active.Add(1) > int64(limit) && limit != noBreakerLimit {
+		active.Add(-1)
+		return false
+	}
+	return true
+}
+
+// TryBeginRequest is like [Host.BeginRequest], but returns false if the cluster
+// already has max_requests in flight. If it returns true, the caller must call
+// [Host.EndRequest].
+func (h *Host) TryBeginRequest() bool {
+	c := h.cluster
+	if !incrementWithinLimit(&c.Stats.RequestsActive, c.Config().CircuitBreakers.MaxRequests) {
+		c.Stats.Overflows.Add(1)
+		return false
+	}
+	h.inFlightCount.Add(1)
+	c.Stats.RequestsTotal.Add(1)
+	h.Stats.RequestsTotal.Add(1)
+	c.startLivenessCheck()
+	return true
+}
+
+// TryBeginSession counts a TCP session to h. It returns false if the cluster
+// has reached max_connections. If it returns true, the caller must call
+// [Host.EndSession].
+func (h *Host) TryBeginSession() bool {
+	c := h.cluster
+	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
+		c.Stats.SessionOverflows.Add(1)
+		return false
+	}
+	c.Stats.ConnectionsTotal.Add(1)
+	h.Stats.ConnectTotal.Add(1)
+	h.Stats.ConnectActive.Add(1)
+	h.BeginRequest()
+	return true
+}
+
+// EndSession ends a session counted by [Host.TryBeginSession].
+func (h *Host) EndSession() {
+	h.EndRequest()
+	h.releaseConnection()
+}
+
+// TryBeginRetry counts a retry. It returns false if max_retries are in flight
+// or the retry budget is exhausted. If it returns true, the caller must call
+// [Cluster.EndRetry] when the attempt is over.
+//
+// A retry budget allows a percentage of the active and pending requests, but at
+// least min_retry_concurrency.
+func (c *Cluster) TryBeginRetry() bool {
+	limits := &c.Config().CircuitBreakers
+	limit := limits.MaxRetries
+	if b := limits.RetryBudget; b != nil {
+		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingActive.Load(), 0)
+		limit = max(uint32(min(float64(active)*b.Percent/100, noBreakerLimit)), b.MinConcurrency)
+	}
+	if !incrementWithinLimit(&c.Stats.RetriesActive, limit) {
+		c.Stats.RetryOverflows.Add(1)
+		return false
+	}
+	c.Stats.RetriesTotal.Add(1)
+	return true
+}
+
+// EndRetry ends a retry counted by [Cluster.TryBeginRetry].
+func (c *Cluster) EndRetry() { c.Stats.RetriesActive.Add(-1) }
+
+// errConnLimit means that the cluster has reached max_connections.
+var errConnLimit = errors.New("max_connections reached")
+
+// reserveConnection counts a connection to h that is about to be dialed. It
+// returns false if the cluster has reached max_connections. As in Envoy, a host
+// with no connections may always have one, because connections to other hosts
+// cannot serve its requests.
+func (h *Host) reserveConnection() bool {
+	c := h.cluster
+	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
+		if !h.Stats.ConnectActive.CompareAndSwap(0, 1) {
+			return false
+		}
+		c.Stats.ConnectionsActive.Add(1)
+		return true
+	}
+	h.Stats.ConnectActive.Add(1)
+	return true
+}
+
+// A pendingQueue holds a cluster's requests that are waiting for a connection,
+// in arrival order.
+type pendingRequestQueue struct {
+	mu      sync.Mutex
+	waiters []*pendingRequest
+}
+
+type pendingRequest struct {
+	host  *Host
+	ready chan struct{}
+}
+
+// pendingPollInterval is how often a pending request retries without being
+// woken. Some capacity becomes free without a notification, such as the slot of
+// an HTTP/2 stream that ends shortly after its lease is released.
+const pendingPollInterval = 100 * time.Millisecond
+
+// waitForConnection queues a request for h after its first attempt hit
+// max_connections. It calls try whenever capacity may have become free, until
+// try returns something other than errConnLimit. It returns ErrOverflow if
+// max_pending_requests are already waiting.
+func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (StreamLease, error)) (StreamLease, error) {
+	if !incrementWithinLimit(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
+		c.Stats.Overflows.Add(1)
+		return StreamLease{}, ErrCircuitBreakerOverflow
+	}
+	defer c.Stats.PendingActive.Add(-1)
+	w := &pendingRequest{host: h, ready: make(chan struct{}, 1)}
+	q := &c.pendingRequests
+	q.mu.Lock()
+	q.waiters = append(q.waiters, w)
+	q.mu.Unlock()
+	defer func() {
+		q.mu.Lock()
+		if i := slices.Index(q.waiters, w); i >= 0 {
+			q.waiters = slices.Delete(q.waiters, i, i+1)
+		}
+		q.mu.Unlock()
+		select {
+		case <-w.ready: // pass an unused wakeup to another waiter
+			q.wakeOne(h)
+		default:
+		}
+	}()
+	poll := time.Tick(pendingPollInterval)
+	for {
+		// Try before waiting, because capacity may have been freed before the
+		// request was queued. Later changes signal w.ready.
+		if l, err := try(); !errors.Is(err, errConnLimit) {
+			return l, err
+		}
+		select {
+		case <-w.ready:
+		case <-poll:
+			if h.shouldSkipDial() {
+				return StreamLease{}, ErrHostUnreachable
+			}
+		case <-ctx.Done():
+			return StreamLease{}, &ConnectError{
+				FailedHop: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+			}
+		}
+	}
+}
+
+// wakePending wakes one pending request because capacity has become free at h.
+// If no request is pending, it costs only an atomic load. No wakeup is lost,
+// because a waiter increments PendingActive before it retries.
+func (c *Cluster) wakePendingRequest(h *Host) {
+	if c.Stats.PendingActive.Load() > 0 {
+		c.pendingRequests.wakeOne(h)
+	}
+}
+
+// wakeOne wakes the first request that is waiting for h or, if there is none,
+// the first request in the queue.
+func (q *pendingRequestQueue) wakeOne(h *Host) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var first *pendingRequest
+	for _, w := range q.waiters {
+		if len(w.ready) > 0 {
+			continue // already woken
+		}
+		if w.host == h {
+			first = w
+			break
+		}
+		if first == nil {
+			first = w
+		}
+	}
+	if first != nil {
+		// The send cannot block, because the channel is empty and only wakeOne
+		// sends, while holding the lock.
+		first.ready <- struct{}{}
+	}
+}

@@ -1,0 +1,271 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+func TestMaxRequests(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
+	})
+	a, b := c.Hosts()[0], c.Hosts()[1]
+	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
+		t.Error("not two of three")
+	}
+	if c.Stats.Overflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlight() != 1 {
+		t.Errorf("%d overflows, %d active", c.Stats.Overflows.Load(), c.Stats.RequestsActive.Load())
+	}
+	b.EndRequest()
+	if !a.TryBeginRequest() {
+		t.Error("one has ended, and there is no room")
+	}
+}
+
+func TestMaxConnectionsLimitsSessions(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+	})
+	h := c.Hosts()[0]
+	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.SessionOverflows.Load() != 1 {
+		t.Error("not one of two")
+	}
+	h.EndSession()
+	if h.InFlight() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
+		!h.TryBeginSession() {
+		t.Error("the session has ended, and there is no room")
+	}
+}
+
+func TestMaxRetries(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noBreakerLimit},
+	})
+	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
+		c.Stats.RetryOverflows.Load() != 1 {
+		t.Error("not one of two")
+	}
+	c.EndRetry()
+	if !c.TryBeginRetry() {
+		t.Error("the retry has ended, and there is no room")
+	}
+}
+
+func TestRetryBudget(t *testing.T) {
+	_, c := newSingleCluster(t,
+		&compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
+			MaxRequests: noBreakerLimit, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
+	retries := func() (n int) {
+		for c.TryBeginRetry() {
+			n++
+		}
+		for range n {
+			c.EndRetry()
+		}
+		return n
+	}
+	if n := retries(); n != 3 {
+		t.Errorf("nothing in flight: %d retries, want min_retry_concurrency 3", n)
+	}
+	for range 50 {
+		c.Hosts()[0].BeginRequest()
+	}
+	if n := retries(); n != 10 {
+		t.Errorf("50 requests in flight: %d retries, want 20 percent", n)
+	}
+}
+
+// startHTTP1Backend starts a server that responds to each request after a short
+// delay. It returns the address and a counter of the peak number of open
+// connections.
+func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	peakConns = &atomic.Int64{}
+	var open atomic.Int64
+	var wg sync.WaitGroup
+	t.Cleanup(func() { _ = l.Close(); wg.Wait() })
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			if n := open.Add(1); n > peakConns.Load() {
+				peakConns.Store(n)
+			}
+			wg.Add(1)
+			go func() {
+				defer wg.Done()
+				defer open.Add(-1)
+				defer func() { _ = c.Close() }()
+				for r := bufio.NewReader(c); ; {
+					if _, err := http.ReadRequest(r); err != nil {
+						return
+					}
+					time.Sleep(5 * time.Millisecond)
+					if _, err := c.Write([]byte("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")); err != nil {
+						return
+					}
+				}
+			}()
+		}
+	}()
+	return l.Addr().String(), peakConns
+}
+
+func sendGet(h *Host) error { return sendGetWithBinding(h, nil) }
+
+func sendGetWithBinding(h *Host, b *ConnBinding) error {
+	l, ok := h.TryAcquire(message.HTTP11, b)
+	if !ok {
+		var err error
+		if l, err = h.Acquire(context.Background(), message.HTTP11, b); err != nil {
+			return err
+		}
+	}
+	defer l.Release()
+	if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"},
+		true); err != nil {
+		return err
+	}
+	if err := l.Stream.Flush(); err != nil {
+		return err
+	}
+	var resp message.Head
+	end, err := l.Stream.ReadHead(&resp)
+	if err == nil && !end {
+		_, err = l.Stream.Read(make([]byte, 1))
+		if err != nil && err.Error() == "EOF" {
+			err = nil
+		}
+	}
+	return err
+}
+
+// TestMaxConnections verifies that forty requests share two connections, and
+// wait when both are busy.
+func TestMaxConnections(t *testing.T) {
+	addr, peakConns := startHTTP1Backend(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: noBreakerLimit}})
+	var wg sync.WaitGroup
+	for range 40 {
+		wg.Add(1)
+		go func() {
+			defer wg.Done()
+			if err := sendGet(c.Hosts()[0]); err != nil {
+				t.Error(err)
+			}
+		}()
+	}
+	wg.Wait()
+	if peakConns.Load() != 2 || c.Stats.ConnectionsTotal.Load() != 2 {
+		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(),
+			c.Stats.ConnectionsTotal.Load())
+	}
+	if c.Stats.PendingActive.Load() != 0 || c.Stats.Overflows.Load() != 0 {
+		t.Errorf("pending %d, overflows %d", c.Stats.PendingActive.Load(), c.Stats.Overflows.Load())
+	}
+}
+
+func TestMaxPendingRequests(t *testing.T) {
+	addr, _ := startHTTP1Backend(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit}})
+	h := c.Hosts()[0]
+	l, err := h.Acquire(context.Background(), message.HTTP11, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancelCause(context.Background())
+	waiting := make(chan error)
+	go func() { _, err := h.Acquire(ctx, message.HTTP11, nil); waiting <- err }()
+	for c.Stats.PendingActive.Load() == 0 {
+		time.Sleep(time.Millisecond)
+	}
+	if _, err := h.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
+		c.Stats.Overflows.Load() != 1 {
+		t.Errorf("a second one that waits: %v", err)
+	}
+	gone := errors.New("the client has gone")
+	cancel(gone)
+	if err := <-waiting; !errors.Is(err, gone) {
+		t.Errorf("the one that waited: %v", err)
+	}
+	l.Release()
+	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
+		t.Errorf("%d connections are left", n)
+	}
+}
+
+// TestEveryHostMayHaveAConnection verifies that connections to one host do not
+// prevent another host from getting its first connection.
+func TestEveryHostMayHaveAConnection(t *testing.T) {
+	a, _ := startHTTP1Backend(t)
+	b, _ := startHTTP1Backend(t)
+	_, c := newSingleCluster(t,
+		&compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: noBreakerLimit}})
+	for _, h := range c.Hosts() {
+		if err := sendGet(h); err != nil {
+			t.Errorf("%s: %v", h.Key, err)
+		}
+	}
+}
+
+// TestMaxRequestsPerConnection verifies that a connection closes after its last
+// allowed request and makes room for a new one. Istio's circuit breaking
+// documentation starts with limits like these.
+func TestMaxRequestsPerConnection(t *testing.T) {
+	for name, protocol := range map[string]compiled.Protocol{
+		"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2,
+	} {
+		t.Run(name, func(t *testing.T) {
+			release := make(chan struct{})
+			close(release)
+			addr, _, _ := startHTTP2Backend(t, release)
+			if protocol == compiled.UpstreamHTTP1 {
+				addr, _ = startHTTP1Backend(t)
+			}
+			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol,
+				Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
+				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit}})
+			const requests = 10
+			done := make(chan error, 1)
+			go func() {
+				for range requests {
+					if err := sendGet(c.Hosts()[0]); err != nil {
+						done <- err
+						return
+					}
+				}
+				done <- nil
+			}()
+			select {
+			case err := <-done:
+				if err != nil {
+					t.Error(err)
+				}
+			case <-time.After(5 * time.Second):
+				t.Fatal("requests wait for a connection that takes none")
+			}
+			if n := c.Stats.ConnectionsTotal.Load(); n != requests/2 {
+				t.Errorf("%d connections for %d requests", n, requests)
+			}
+		})
+	}
+}

@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"context"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A closedConn is a connection that the peer has already closed, as a peer does
+// when it rejects the client's certificate.
+type closedConn struct{}
+
+func (closedConn) Read([]byte) (int, error)          { return 0, io.EOF }
+func (closedConn) Write([]byte) (int, error)         { return 0, io.ErrClosedPipe }
+func (closedConn) CloseWrite() error                 { return nil }
+func (closedConn) Close() error                      { return nil }
+func (closedConn) Reset(message.ResetCode)           {}
+func (closedConn) OnReset(func(*message.ResetError)) {}
+
+// TestPoolDropsImmediatelyClosedConnections verifies that a connection that
+// ends before it is added to the pool does not stay there.
+func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
+	m := NewManager(Options{})
+	defer m.Close()
+	p := newPool(m)
+	for range 2000 {
+		if s, _, err := p.openStream(context.Background(), "k",
+			func(context.Context) (message.Conn, error) { return closedConn{}, nil }, poolConfig{}); err == nil {
+			s.Reset(message.Cancel)
+		}
+	}
+	for end := time.Now().Add(30 * time.Second); p.NumConns() > 0; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("%d dead connections are in the pool", p.NumConns())
+		}
+	}
+}

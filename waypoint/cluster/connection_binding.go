@@ -1,0 +1,174 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A Binding ties an upstream connection to a server name or a client, in
+// addition to its endpoint. A request may use only a connection with an equal
+// Binding. For most clusters the Binding is nil, and all requests share
+// connections.
+type ConnBinding struct {
+	// ServerName is the host name that the client requested, in lowercase and
+	// without a port.
+	ServerName string
+	// SendSNI specifies that ServerName is sent as the TLS server name.
+	// VerifyName specifies that the server's certificate must match ServerName.
+	SendSNI, VerifyName bool
+	// Client and Local are the remote and local addresses of the downstream
+	// connection, which are sent in a PROXY protocol header.
+	ClientAddr, LocalAddr netip.AddrPort
+}
+
+// BindRequest returns the Binding for the HTTP request q, or nil if the cluster
+// does not use bindings. The server name is the value of the header named by
+// override_auto_sni_header if present, and otherwise the request's authority
+// after route rewrites. client and local are the addresses of the downstream
+// connection.
+func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPort) *ConnBinding {
+	cfg := c.Config()
+	if !cfg.NeedsDedicatedConns() {
+		return nil
+	}
+	authority := q.Authority
+	if cfg.SNIHeader != "" {
+		if v, ok := q.Joined(cfg.SNIHeader); ok && v != "" {
+			authority = v
+		}
+	}
+	return newBinding(cfg, authority, client, local)
+}
+
+// BindSession returns the Binding for a TCP session, or nil if the cluster does
+// not use bindings. A session has no authority, so the service's host name is
+// used as the server name. Envoy neither sends nor verifies a name in this
+// case, so with the system roots it accepts any valid certificate.
+func (c *Cluster) BindingForSession(client, local netip.AddrPort) *ConnBinding {
+	cfg := c.Config()
+	if !cfg.NeedsDedicatedConns() {
+		return nil
+	}
+	return newBinding(cfg, cfg.Service.Host, client, local)
+}
+
+func newBinding(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *ConnBinding {
+	b := &ConnBinding{}
+	if cfg.AutoSNI || cfg.AutoSANValidation {
+		b.ServerName, _ = splitAuthority(authority)
+		_, err := netip.ParseAddr(b.ServerName)
+		// An IP is not a valid SNI (RFC 6066, 3).
+		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil
+		b.VerifyName = cfg.AutoSANValidation
+	}
+	if cfg.SendsProxyHeader {
+		b.ClientAddr, b.LocalAddr = client, local
+	}
+	return b
+}
+
+// splitAuthority splits an authority into its host and port. The host is in
+// lowercase and without IPv6 brackets. The port is empty if the authority has
+// none.
+func splitAuthority(authority string) (host, port string) {
+	host = authority
+	if end := strings.LastIndexByte(host, ']'); end > 0 && host[0] == '[' {
+		host, port = host[1:end], strings.TrimPrefix(host[end+1:], ":")
+	} else if i := strings.IndexByte(host, ':'); i >= 0 && strings.LastIndexByte(host, ':') == i {
+		host, port = host[:i], host[i+1:]
+	}
+	return strings.ToLower(host), port
+}
+
+// clone returns a deep copy of b for a connection to keep. The connection
+// outlives the request whose memory b refers to.
+func (b *ConnBinding) clone() *ConnBinding {
+	if b == nil {
+		return nil
+	}
+	own := *b
+	own.ServerName = strings.Clone(b.ServerName)
+	return &own
+}
+
+// sameBinding reports whether a and b are equal, in which case a connection
+// created for a may carry a request with b.
+func sameBinding(a, b *ConnBinding) bool { return a == b || a != nil && b != nil && *a == *b }
+
+// poolKey returns a string that is equal for equal Bindings. It is empty for a
+// nil Binding.
+func (b *ConnBinding) poolKey() string {
+	if b == nil {
+		return ""
+	}
+	key := "|" + b.ServerName
+	if b.SendSNI {
+		key += "|sni"
+	}
+	if b.VerifyName {
+		key += "|verified"
+	}
+	if b.ClientAddr.IsValid() {
+		key += "|" + b.ClientAddr.String() + "|" + b.LocalAddr.String()
+	}
+	return key
+}
+
+// tlsOptions returns the server names to send and verify in the TLS handshake
+// with an endpoint that has the given hostname.
+func (b *ConnBinding) tlsOptions(hostname string) identity.ConnectionOptions {
+	o := identity.ConnectionOptions{HostName: hostname}
+	if b != nil && b.SendSNI {
+		o.SNI = b.ServerName
+	}
+	if b != nil && b.VerifyName {
+		o.VerifyHosts = []string{b.ServerName}
+	}
+	return o
+}
+
+// proxyV2Signature is the start of a version 2 PROXY protocol header.
+const proxyV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
+
+// proxyProtocolHeader returns the PROXY protocol header that passes the
+// downstream addresses in b to an endpoint (HAProxy's "The PROXY protocol", 2.1
+// and 2.2). If b has no client, as on connections that the proxy opens for
+// itself, the header carries no addresses.
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnBinding) []byte {
+	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
+		if v == compiled.ProxyV1 {
+			return []byte("PROXY UNKNOWN\r\n")
+		}
+		return append([]byte(proxyV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, length 0
+	}
+	from, to := b.ClientAddr.Addr().Unmap(), b.LocalAddr.Addr().Unmap()
+	v4 := from.Is4() && to.Is4()
+	if !v4 { // mixed families are both sent as IPv6
+		from, to = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
+	}
+	if v == compiled.ProxyV1 {
+		family := "TCP6"
+		if v4 {
+			family = "TCP4"
+		}
+		return fmt.Appendf(nil, "PROXY %s %s %s %d %d\r\n", family, from.WithZone(""), to.WithZone(""),
+			b.ClientAddr.Port(), b.LocalAddr.Port())
+	}
+	addresses := append(from.AsSlice(), to.AsSlice()...)
+	addresses = binary.BigEndian.AppendUint16(addresses, b.ClientAddr.Port())
+	addresses = binary.BigEndian.AppendUint16(addresses, b.LocalAddr.Port())
+	family := byte(0x21) // IPv6, TCP
+	if v4 {
+		family = 0x11
+	}
+	// Version 2, PROXY command.
+	header := append([]byte(proxyV2Signature), 0x21, family)
+	header = binary.BigEndian.AppendUint16(header, uint16(len(addresses))) // the length is 12 or 36
+	return append(header, addresses...)
+}

@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+)
+
+// directClusters holds the clusters for servers that filters specify by address
+// (google_grpc) instead of by cluster name. They are kept separate from the
+// configured clusters, so that no route or script can refer to them.
+type directClusters struct {
+	mu       sync.Mutex
+	byTarget map[DirectTarget]*directCluster
+	closed   bool
+}
+
+// A DirectTarget is the address of a plaintext HTTP/2 server.
+type DirectTarget struct {
+	Host string // a DNS name or an IP address
+	Port uint16
+}
+
+type directCluster struct {
+	*Cluster
+	usedSinceSweep bool
+	idleTime       time.Duration
+}
+
+// directClusterTTL is how long an unused direct cluster is kept, since its
+// filter may have been removed. Its DNS name is refreshed until then.
+const directClusterTTL = 5 * time.Minute
+
+// DirectCluster returns the cluster for a server that the configuration
+// specifies by address, creating it if necessary. Like a gRPC channel, the
+// cluster has no circuit breakers. name is used in logs.
+func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
+	d := &m.directClusters
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := d.byTarget[to]
+	if c == nil {
+		c = &directCluster{Cluster: m.newCluster(name)}
+		if d.closed {
+			return c.Cluster // a cluster without endpoints
+		}
+		c.applyConfig(to.clusterConfig(name))
+		if d.byTarget == nil {
+			d.byTarget = map[DirectTarget]*directCluster{}
+		}
+		d.byTarget[to] = c
+	}
+	c.usedSinceSweep = true
+	return c.Cluster
+}
+
+func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
+	c := &compiled.Cluster{
+		Name: name, Protocol: compiled.UpstreamHTTP2, LB: compiled.LBConfig{Policy: compiled.RoundRobin},
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+		},
+		Warm: true, // expects no endpoints from istiod
+	}
+	host := compiled.DNSName{Host: t.Host, Port: t.Port, Template: compiled.Endpoint{Weight: 1}}
+	if a, err := netip.ParseAddr(t.Host); err == nil {
+		c.Endpoints = endpointsForAddrs(&host, []netip.Addr{a})
+	} else {
+		c.DNS = &compiled.DNS{Names: []compiled.DNSName{host}, Family: clusterv3.Cluster_V4_PREFERRED}
+	}
+	return c
+}
+
+// sweep closes idle connections and removes the clusters that have been unused
+// for directClusterTTL. It is called once per interval.
+func (d *directClusters) sweep(now time.Time, interval time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for to, c := range d.byTarget {
+		c.sweepIdleConns(now, interval)
+		if c.idleTime += interval; c.usedSinceSweep || c.isBusy() {
+			c.usedSinceSweep, c.idleTime = false, 0
+		}
+		if c.idleTime >= directClusterTTL {
+			delete(d.byTarget, to)
+			c.close()
+		}
+	}
+}
+
+func (d *directClusters) close() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, c := range d.byTarget {
+		c.close()
+	}
+	d.byTarget, d.closed = nil, true
+}

@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestDirectClusterLifetime verifies that the DNS name of a direct cluster is
+// refreshed while the cluster is in use, and that the cluster is removed a few
+// minutes after its last use.
+func TestDirectClusterLifetime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
+		m := NewManager(Options{Resolver: z})
+		defer m.Close()
+		pick := func(want string) *Cluster {
+			t.Helper()
+			c := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191})
+			if h, err := c.Pick(&PickContext{}); err != nil || h.Key != want {
+				t.Fatalf("%v, %v; want %s", h, err, want)
+			}
+			return c
+		}
+		lookups := func() int {
+			synctest.Wait()
+			z.mu.Lock()
+			defer z.mu.Unlock()
+			return z.lookupCounts["opa"]
+		}
+		first := pick("192.0.2.1:9191")
+		z.setAddrs("opa", "192.0.2.2")
+		for range 3 {
+			time.Sleep(directClusterTTL - time.Minute)
+			if pick("192.0.2.2:9191") != first {
+				t.Fatal("it was forgotten while it was in use")
+			}
+		}
+		time.Sleep(directClusterTTL + time.Minute)
+		before := lookups()
+		time.Sleep(time.Hour)
+		if n := lookups() - before; n > 0 {
+			t.Errorf("%d look-ups for nobody", n)
+		}
+		pick("192.0.2.2:9191")
+
+		m.Close()
+		before = lookups()
+		_, err := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191}).Pick(&PickContext{})
+		time.Sleep(time.Hour)
+		if n := lookups() - before; err == nil || n > 0 {
+			t.Errorf("after Close: %d look-ups, %v", n, err)
+		}
+	})
+}

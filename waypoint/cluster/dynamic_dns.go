@@ -1,0 +1,275 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A NameError describes why a DNS name requested by a client could not be
+// resolved to an endpoint. The request fails with a 503.
+type DNSNameError struct {
+	Name string
+	Err  error
+	// Overflow is true if the request was rejected because the DNS cache is
+	// full or too many requests are waiting for lookups.
+	IsOverflow bool
+}
+
+func (e *DNSNameError) Error() string { return fmt.Sprintf("name %q: %v", e.Name, e.Err) }
+func (e *DNSNameError) Unwrap() error { return e.Err }
+
+// A dnsCache holds the hosts of a cluster whose endpoints are DNS names chosen
+// by clients (compiled.DynamicDNS).
+//
+// A name is resolved on first use, and the result is valid for its TTL. After
+// that, the next request triggers a new lookup and waits for it, unless the
+// result expired only a moment ago. Failures are cached too.
+//
+// Clients can request arbitrary names, so the cache holds at most MaxNames. A
+// new name evicts the least recently used one, so that bogus names cannot lock
+// out real ones. Envoy instead rejects new names until old ones have been idle
+// for five minutes.
+type dnsCache struct {
+	cluster *Cluster
+	cfg     *compiled.DynamicDNS
+
+	mu              sync.Mutex
+	entries         map[string]*dnsCacheEntry // keyed by "host:port"
+	pendingRequests int
+	closed          bool
+}
+
+type dnsCacheEntry struct {
+	*Host
+	hostname string
+	port     uint16
+
+	// lookupDone is closed when the lookup in progress ends. It is nil if no
+	// lookup is in progress.
+	lookupDone chan struct{}
+	resolved   bool      // the host has addresses
+	err        error     // error of the last lookup
+	expiresAt  time.Time // when the last result expires
+	lastPicked time.Time
+}
+
+// pick returns the host for authority, and resolves the name if necessary. If
+// authority has no port, port is used, or the configured port if port is 0.
+func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
+	host, text := splitAuthority(authority)
+	host = strings.TrimSuffix(host, ".")
+	port = cmp.Or(port, n.cfg.DefaultPort)
+	if text != "" {
+		p, err := strconv.ParseUint(text, 10, 16)
+		if err != nil || p == 0 {
+			return nil, &DNSNameError{Name: authority, Err: fmt.Errorf("invalid port %q", text)}
+		}
+		port = uint16(p)
+	}
+	if !matchesWildcard(n.cfg.HostWildcard, host) {
+		return nil, &DNSNameError{Name: host, Err: fmt.Errorf("does not match %s", n.cfg.HostWildcard)}
+	}
+	now := time.Now()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e, err := n.entryLocked(host, port)
+	if err != nil {
+		return nil, err
+	}
+	e.lastPicked = now
+	if now.Before(e.expiresAt) {
+		return e.hostOrError()
+	}
+	if e.lookupDone == nil {
+		e.lookupDone = make(chan struct{})
+		go n.resolveEntry(e)
+	}
+	if e.resolved && now.Before(e.expiresAt.Add(n.cfg.MinRefresh)) {
+		return e.hostOrError()
+	}
+	if n.pendingRequests >= n.cfg.MaxPendingRequests {
+		return nil, &DNSNameError{
+			Name: host, IsOverflow: true,
+			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests),
+		}
+	}
+	done := e.lookupDone
+	n.pendingRequests++
+	n.mu.Unlock()
+	<-done // limited by cfg.Timeout
+	n.mu.Lock()
+	n.pendingRequests--
+	return e.hostOrError()
+}
+
+func (e *dnsCacheEntry) hostOrError() (*Host, error) {
+	if !e.resolved {
+		return nil, &DNSNameError{Name: e.hostname, Err: e.err}
+	}
+	if e.Ejected() {
+		e.cluster.Stats.NoneHealthy.Add(1)
+		return nil, ErrNoHealthyHost
+	}
+	return e.Host, nil
+}
+
+// contains reports whether h is the host of a cached name.
+func (n *dnsCache) containsHost(h *Host) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e := n.entries[h.Key]
+	return e != nil && e.Host == h
+}
+
+// hosts returns the hosts of all names that have been resolved.
+func (n *dnsCache) hosts() []*Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	hosts := make([]*Host, 0, len(n.entries))
+	for _, e := range n.entries {
+		if e.resolved {
+			hosts = append(hosts, e.Host)
+		}
+	}
+	return hosts
+}
+
+// entryLocked returns the cache entry for host and port, creating it if
+// necessary. The caller must hold n.mu.
+func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error) {
+	key := host + ":" + strconv.Itoa(int(port))
+	if e := n.entries[key]; e != nil {
+		return e, nil
+	}
+	if len(n.entries) >= n.cfg.MaxNames && !n.evictOldestLocked() {
+		return nil, &DNSNameError{
+			Name: host, IsOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries)),
+		}
+	}
+	e := &dnsCacheEntry{
+		Host: &Host{cluster: n.cluster, Key: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
+	}
+	n.entries[key] = e
+	return e, nil
+}
+
+// evictOldestLocked removes the least recently used entry that has no active
+// request or lookup. It returns false if there is none. The caller must hold
+// n.mu.
+func (n *dnsCache) evictOldestLocked() bool {
+	var oldest *dnsCacheEntry
+	for _, e := range n.entries {
+		if e.lookupDone == nil && e.InFlight() == 0 && (oldest == nil || e.lastPicked.Before(oldest.lastPicked)) {
+			oldest = e
+		}
+	}
+	if oldest == nil {
+		return false
+	}
+	n.evictLocked(oldest)
+	return true
+}
+
+func (n *dnsCache) evictLocked(e *dnsCacheEntry) {
+	delete(n.entries, e.Key)
+	go e.close() // acquires the host's lock
+}
+
+// resolveEntry looks up the name of e, stores the result, and wakes the waiting
+// requests.
+func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
+	var addrs []netip.Addr
+	var ttl time.Duration
+	ip, err := netip.ParseAddr(e.hostname)
+	if err == nil {
+		addrs = []netip.Addr{ip.Unmap()}
+	} else {
+		// Use a fully qualified name, so that a name chosen by a client is not
+		// expanded with this pod's DNS search list.
+		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family,
+			e.hostname+".", n.cfg.Timeout)
+	}
+	if err == nil && len(addrs) == 0 {
+		err = errors.New("DNS returned no addresses")
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	validFor := n.cfg.Refresh
+	if err == nil {
+		e.setEndpoint(n.newEndpoint(e, addrs), false)
+		e.resolved = true
+		if ttl > 0 {
+			validFor = max(ttl, n.cfg.MinRefresh)
+		}
+	} // on error, keep the addresses, like Envoy
+	e.err, e.expiresAt = err, time.Now().Add(validFor)
+	close(e.lookupDone)
+	e.lookupDone = nil
+	if n.closed {
+		go e.close()
+	}
+}
+
+func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
+	dial := compiled.Hop{ClientChosen: true}
+	for i, a := range addrs {
+		address := netip.AddrPortFrom(a, e.port).String()
+		if i == 0 {
+			dial.Dial = address
+		} else {
+			dial.FallbackAddrs = append(dial.FallbackAddrs, address)
+		}
+	}
+	return &compiled.Endpoint{
+		Key: e.Key, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
+		Hostname: e.hostname,
+		Hops:     append([]compiled.Hop{dial}, n.cfg.Hops...),
+	}
+}
+
+// matchesWildcard reports whether host matches a pattern such as
+// "*.example.com". An empty pattern matches any non-empty host.
+func matchesWildcard(wildcard, host string) bool {
+	suffix, ok := strings.CutPrefix(strings.ToLower(wildcard), "*")
+	switch {
+	case host == "":
+		return false
+	case ok:
+		return len(host) > len(suffix) && strings.HasSuffix(host, suffix)
+	}
+	return wildcard == "" || strings.EqualFold(wildcard, host)
+}
+
+// sweep closes idle connections and evicts names that have not been requested
+// for cfg.Forget.
+func (n *dnsCache) sweep(now time.Time, interval time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, e := range n.entries {
+		if e.lookupDone == nil && e.InFlight() == 0 && now.Sub(e.lastPicked) > n.cfg.HostTTL {
+			n.evictLocked(e)
+		} else if e.resolved {
+			e.Host.sweepIdleConns(now, interval)
+		}
+	}
+}
+
+func (n *dnsCache) close(tightened bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closed = true
+	for _, e := range n.entries {
+		if e.resolved {
+			e.Host.retire(tightened)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/h1"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Tunnel is like [Host.Connect] for an endpoint that is a forward proxy. It
+// sends the CONNECT or POST request t and returns the tunnel once the proxy has
+// responded with a 2xx status. The cluster's connect timeout limits the wait.
+//
+// As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
+// HTTP/1.1 otherwise.
+func (h *Host) Tunnel(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
+	h.lastUsedNanos.Store(time.Now().UnixNano())
+	open := h.tunnelHTTP1
+	if h.usesHTTP2(message.HTTP2) {
+		open = h.tunnelHTTP2
+	}
+	conn, err := open(ctx, b, t)
+	if _, ok := errors.AsType[*ConnectError](err); ok || err == nil || errors.Is(err, ErrHostUnreachable) {
+		return conn, err
+	}
+	if denied, ok := errors.AsType[*hbone.StatusError](err); ok {
+		// A StatusError would be diagnosed as a denial by the endpoint's
+		// ztunnel.
+		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
+	}
+	return nil, &ConnectError{
+		FailedHop: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
+	}
+}
+
+// tunnelHTTP2 opens the tunnel as a stream of a pooled connection.
+func (h *Host) tunnelHTTP2(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
+	cfg := h.cluster.Config()
+	dial := func(ctx context.Context) (message.Conn, error) {
+		return h.connect(ctx, dialParams{binding: b, alpnProtocol: "h2"})
+	}
+	for {
+		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.Key+b.poolKey(), dial, poolConfig{
+			http2: cfg.HTTP2, headerOptions: cfg.Headers, idleTimeout: cfg.IdleTimeout,
+			maxRequests: cfg.MaxRequests, maxAge: cfg.MaxConnectionDuration,
+		})
+		if err != nil {
+			return nil, err
+		}
+		limited, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
+		conn, err := hbone.Connect(limited, stream, t.Authority, nil, t.UsePost)
+		cancel()
+		if !errors.Is(err, h2.ErrGoAway) { // after a GOAWAY, nothing was sent
+			return conn, err
+		}
+	}
+}
+
+// tunnelHTTP1 opens the tunnel on a new connection.
+func (h *Host) tunnelHTTP1(ctx context.Context, b *ConnBinding, t *compiled.ConnectRequest) (message.Conn, error) {
+	conn, err := h.connect(ctx, dialParams{binding: b, alpnProtocol: "http/1.1"})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
+	defer cancel()
+	stream := h1.NewClientConn(conn, h1.Options{}).Stream()
+	stop := context.AfterFunc(ctx, func() { stream.Reset(message.Cancel) })
+	err = requestTunnel(stream, t)
+	if !stop() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		stream.Reset(message.Cancel)
+		return nil, err
+	}
+	return &http1Tunnel{Stream: stream, conn: conn}, nil
+}
+
+// requestTunnel sends the request that opens a tunnel and reads the response
+// headers.
+func requestTunnel(s message.Stream, t *compiled.ConnectRequest) error {
+	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
+	if t.UsePost {
+		head.Method, head.Path = http.MethodPost, "/"
+	}
+	if err := s.WriteHead(&head, false); err != nil {
+		return err
+	}
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	for {
+		end, err := s.ReadHead(&head)
+		switch {
+		case err != nil:
+			return err
+		case head.IsInformational():
+		case head.Status/100 != 2:
+			return &hbone.StatusError{Status: head.Status}
+		case end:
+			return errors.New("the proxy's response has no body")
+		default:
+			return nil
+		}
+	}
+}
+
+// http1Tunnel adapts the bodies of an HTTP/1.1 exchange to a [message.Conn].
+type http1Tunnel struct {
+	message.Stream
+	conn message.Conn
+}
+
+func (t *http1Tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
+func (t *http1Tunnel) Close() error      { return t.conn.Close() }

@@ -1,0 +1,436 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// maxStreamsPerConn is the maximum number of concurrent streams on a pooled
+// connection. Envoy and ztunnel use the same limit, and both advertise at least
+// this many.
+const maxStreamsPerConn = 100
+
+// A Pool shares HTTP/2 connections, grouped by key. A connection accepts no new
+// stream if its output is blocked, it has maxStreamsPerConn streams, or it has
+// received a GOAWAY. When no connection is available, the pool dials one on
+// behalf of all waiting callers. It never dials while holding its lock.
+type HTTP2Pool struct {
+	manager *Manager
+
+	// maxGroups is the number of groups at which creating another one evicts an
+	// idle group. Zero means no limit.
+	maxConnGroups int
+
+	mu          sync.Mutex
+	connGroups  map[string]*connGroup
+	pingedConns []*poolConn // awaiting a PING acknowledgment
+	closed      bool
+}
+
+type connGroup struct {
+	conns        []*poolConn
+	pendingDials int // connections being dialed
+	waiters      []chan struct{}
+}
+
+type poolConn struct {
+	*h2.Conn
+	streamsOpened uint32 // total since the connection was dialed
+	cfg           poolConfig
+	resets        streamResetTracker
+	pingState     pingState
+	telemetryLink *telemetry.UpstreamConn
+}
+
+// maxResetDebt is the number by which reset streams may exceed completed
+// streams before a connection is retired. The connection's open streams may
+// still be reset after that.
+//
+// Peers close a connection that has too many resets (CVE-2023-44487; the limit
+// is 500 in Envoy and in this proxy), which fails all requests on it. A client
+// that constantly cancels requests must not be able to cause that on a shared
+// connection.
+const maxExcessResets = 200
+
+// A resetTracker estimates the peer's count of the streams that were reset
+// locally on a connection. Each reset adds one and each completed stream
+// subtracts one, as in package h2.
+type streamResetTracker struct {
+	resetStreams, completedStreams int64 // totals at the last check
+	excessResets                   int64
+	retired                        bool // exceeded maxResetDebt; now draining
+}
+
+// updateAndCheck records the new totals of reset and completed streams, and
+// reports whether the debt exceeds maxResetDebt.
+func (w *streamResetTracker) updateAndCheckLimit(resets, completed int64) bool {
+	w.excessResets = max(0, w.excessResets+resets-w.resetStreams-(completed-w.completedStreams))
+	w.resetStreams, w.completedStreams = resets, completed
+	return w.excessResets > maxExcessResets
+}
+
+// retireIfTooManyResets reports whether the connection has had too many resets
+// and, if so, starts draining it. active is its number of open streams.
+func (c *poolConn) retireIfTooManyResets(active int) bool {
+	if c.resets.retired {
+		return true
+	}
+	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
+	if c.resets.updateAndCheckLimit(resets, max(ended, resets)-resets) {
+		c.resets.retired = true
+		// Shutdown removes the connection from the pool, whose lock is held
+		// here.
+		go c.Shutdown(drainGracePeriod)
+	}
+	return c.resets.retired
+}
+
+// reachedMaxRequests reports whether the connection has carried the maximum
+// number of requests.
+func (c *poolConn) reachedMaxRequests() bool {
+	return c.cfg.maxRequests > 0 && c.streamsOpened >= c.cfg.maxRequests
+}
+
+// openStream opens a stream, and starts draining the connection if this is the
+// last stream that it may carry.
+func (c *poolConn) openStream() (*h2.Stream, error) {
+	s, err := c.Open()
+	if err == nil {
+		c.streamsOpened++
+		if c.reachedMaxRequests() {
+			go c.Shutdown(0) // Shutdown acquires the pool's lock
+		}
+	}
+	return s, err
+}
+
+// poolConfig holds the settings for new connections in a [Pool].
+type poolConfig struct {
+	http2            compiled.HTTP2Settings
+	headerOptions    compiled.UpstreamHeaderOptions
+	idleTimeout      time.Duration
+	maxRequests      uint32
+	maxAge           time.Duration // 0 means no limit
+	onClose          func()
+	newTelemetryLink func(message.Conn) *telemetry.UpstreamConn // nil if no telemetry link is needed
+}
+
+// streamLimit returns how many concurrent streams a connection may carry. The
+// cluster's max_concurrent_streams can lower the pool's own limit.
+func (c *poolConfig) streamLimit() int {
+	if n := c.http2.MaxConcurrentStreams; n > 0 && n < maxStreamsPerConn {
+		return int(n)
+	}
+	return maxStreamsPerConn
+}
+
+func newPool(m *Manager) *HTTP2Pool {
+	return &HTTP2Pool{manager: m, connGroups: map[string]*connGroup{}}
+}
+
+// tryOpen opens a stream on an existing connection for key. It returns nil if
+// no connection has capacity.
+func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g := p.connGroups[key]; g != nil {
+		return g.tryOpenStreamLocked()
+	}
+	return nil, nil
+}
+
+func (g *connGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
+	for _, c := range g.conns {
+		active := c.ActiveStreams()
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
+			c.retireIfTooManyResets(active) {
+			continue
+		}
+		if s, err := c.openStream(); err == nil {
+			return s, c.telemetryLink
+		}
+	}
+	return nil, nil
+}
+
+// open opens a stream for key, and calls dial if no connection has capacity. It
+// fails if dial fails, ctx ends or the pool is closed.
+func (p *HTTP2Pool) openStream(
+	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
+) (*h2.Stream, *telemetry.UpstreamConn, error) {
+	for {
+		p.mu.Lock()
+		if p.closed {
+			p.mu.Unlock()
+			return nil, nil, &ConnectError{FailedHop: "pool", Err: errors.New("shut down")}
+		}
+		g := p.connGroups[key]
+		if g == nil {
+			if p.maxConnGroups > 0 && len(p.connGroups) >= p.maxConnGroups {
+				p.evictIdleGroupLocked()
+			}
+			g = &connGroup{}
+			p.connGroups[key] = g
+		}
+		if s, link := g.tryOpenStreamLocked(); s != nil {
+			p.mu.Unlock()
+			return s, link, nil
+		}
+		// Wait instead of dialing if the pending connections have capacity for
+		// this caller and all earlier waiters.
+		if g.pendingDials*cfg.streamLimit() > len(g.waiters)+g.pendingDials && cfg.maxRequests != 1 {
+			ready := make(chan struct{})
+			g.waiters = append(g.waiters, ready)
+			p.mu.Unlock()
+			select {
+			case <-ready:
+				continue
+			case <-ctx.Done():
+				return nil, nil, &ConnectError{
+					FailedHop: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+				}
+			}
+		}
+		g.pendingDials++
+		p.mu.Unlock()
+
+		c, err := p.connect(ctx, key, dial, cfg)
+		var s *h2.Stream
+		p.mu.Lock()
+		g.pendingDials--
+		if err == nil {
+			if p.closed {
+				err = &ConnectError{FailedHop: "pool", Err: errors.New("shut down")}
+			} else if s, err = c.openStream(); err == nil {
+				// Add the connection only if it is still usable. If it has
+				// already ended, nothing would remove it again.
+				g.conns = append(g.conns, c)
+				if p.connGroups[key] != g { // drained because dial settings changed
+					go c.Shutdown(drainGracePeriod)
+				}
+			}
+		}
+		waiters := g.waiters
+		g.waiters = nil
+		p.removeIfEmptyLocked(key, g)
+		p.mu.Unlock()
+		for _, w := range waiters {
+			// The waiter retries. It uses the new connection, or dials by
+			// itself after a failure.
+			close(w)
+		}
+		if c != nil && err != nil {
+			c.Close(nil)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		return s, c.telemetryLink, nil
+	}
+}
+
+// evictIdleGroupLocked shuts down one group that has no streams, dials or
+// waiters. The caller must hold p.mu.
+func (p *HTTP2Pool) evictIdleGroupLocked() {
+	for key, g := range p.connGroups {
+		busy := g.pendingDials > 0 || len(g.waiters) > 0
+		for _, c := range g.conns {
+			busy = busy || c.ActiveStreams() > 0
+		}
+		if busy {
+			continue
+		}
+		delete(p.connGroups, key)
+		for _, c := range g.conns {
+			go c.Shutdown(0) // Shutdown acquires the pool's lock
+		}
+		return
+	}
+}
+
+// connect dials a connection and starts serving it in a new goroutine.
+func (p *HTTP2Pool) connect(
+	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
+) (*poolConn, error) {
+	conn, err := dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o := p.manager.opts.H2
+	cfg.http2.ApplyTo(&o)
+	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
+	o.IdleTimeout, o.MaxAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
+	c := &poolConn{cfg: cfg}
+	if cfg.newTelemetryLink != nil {
+		c.telemetryLink = cfg.newTelemetryLink(conn)
+	}
+	o.OnGoAway = func(*h2.Conn) { p.removeConn(key, c) }
+	c.Conn = h2.NewClient(conn, o)
+	go func() {
+		_ = c.Serve() // the streams receive the error
+		p.removeConn(key, c)
+		if cfg.onClose != nil {
+			cfg.onClose()
+		}
+	}()
+	return c, nil
+}
+
+func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := p.connGroups[key]
+	if g == nil {
+		return
+	}
+	g.conns = slices.DeleteFunc(g.conns, func(e *poolConn) bool { return e == c })
+	p.removeIfEmptyLocked(key, g)
+}
+
+// removeIfEmptyLocked removes g from the pool if it has no connections, dials
+// or waiters. No periodic sweep is needed, because idle connections close on
+// their own timeout. The caller must hold p.mu.
+func (p *HTTP2Pool) removeIfEmptyLocked(key string, g *connGroup) {
+	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroups[key] == g {
+		delete(p.connGroups, key)
+	}
+}
+
+// drain removes all connections from the pool and shuts them down gracefully,
+// so that their open streams can finish.
+func (p *HTTP2Pool) drain() {
+	p.mu.Lock()
+	groups := p.connGroups
+	p.connGroups = map[string]*connGroup{}
+	p.mu.Unlock()
+	for _, g := range groups {
+		for _, c := range g.conns {
+			go c.Shutdown(drainGracePeriod)
+		}
+	}
+}
+
+// drainGrace is how long streams may continue on a drained upstream connection.
+// It equals the default idle timeout of one hour. Streams that are still open
+// by then belong to abandoned tunnels.
+const drainGracePeriod = time.Hour
+
+// close closes all connections immediately and prevents new ones.
+func (p *HTTP2Pool) close() {
+	p.mu.Lock()
+	p.closed = true
+	groups := p.connGroups
+	p.connGroups = map[string]*connGroup{}
+	p.mu.Unlock()
+	for _, g := range groups {
+		for _, c := range g.conns {
+			c.Close(nil)
+		}
+	}
+}
+
+// NumConns returns the number of connections in the pool, for the /stats
+// endpoint.
+func (p *HTTP2Pool) NumConns() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := 0
+	for _, g := range p.connGroups {
+		n += len(g.conns)
+	}
+	return n
+}
+
+// pingState tracks a connection after a liveness PING was sent on it. It is
+// guarded by Pool.mu.
+type pingState struct {
+	awaitingAck     bool // any received data counts as an ack
+	bytesReadAtPing int64
+	ticksWaited     int
+}
+
+// isStalled reports whether the peer has sent nothing for one second since the
+// PING. A stalled connection gets no new streams.
+func (p *pingState) isStalled() bool { return p.ticksWaited >= ticksPerSecond }
+
+// pingTimeoutTicks is how long, in liveness ticks, a connection may stay
+// unresponsive after a PING before it is closed. It matches the 20 s that
+// istiod sets for downstream HBONE connections.
+const pingTimeoutTicks = 20 * ticksPerSecond
+
+var errPingTimeout = errors.New("peer did not respond to PING")
+
+// pingGroup sends a PING on each connection for key that has none outstanding.
+// It reports whether all of these connections are already known to be stalled.
+func (p *HTTP2Pool) pingGroup(key string) (stalled bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := p.connGroups[key]
+	if g == nil {
+		return false
+	}
+	for _, c := range g.conns {
+		if !c.pingState.awaitingAck {
+			c.pingState = pingState{awaitingAck: true, bytesReadAtPing: c.Stats().BytesRead}
+			p.pingedConns = append(p.pingedConns, c)
+			go c.Ping() // may wait for the output lock
+		}
+	}
+	return g.isStalled()
+}
+
+// isGroupStalled reports whether the pool has connections for key and all of
+// them are stalled.
+func (p *HTTP2Pool) isGroupStalled(key string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := p.connGroups[key]
+	return g != nil && g.isStalled()
+}
+
+func (g *connGroup) isStalled() bool {
+	for _, c := range g.conns {
+		if !c.pingState.isStalled() {
+			return false
+		}
+	}
+	return len(g.conns) > 0
+}
+
+// checkPings runs on every liveness tick and closes connections that have not
+// responded to a PING within pingTimeoutTicks. Any received data counts as a
+// response, because the acknowledgment may be queued behind a large download.
+func (p *HTTP2Pool) checkPings() {
+	p.mu.Lock()
+	var timedOut []*poolConn
+	p.pingedConns = slices.DeleteFunc(p.pingedConns, func(c *poolConn) bool {
+		select {
+		case <-c.Done():
+			return true
+		default:
+		}
+		switch {
+		case c.Stats().BytesRead != c.pingState.bytesReadAtPing:
+			c.pingState = pingState{}
+		case c.pingState.ticksWaited >= pingTimeoutTicks:
+			timedOut = append(timedOut, c)
+		default:
+			c.pingState.ticksWaited++
+			return false
+		}
+		return true
+	})
+	p.mu.Unlock()
+	for _, c := range timedOut {
+		c.Close(errPingTimeout)
+	}
+}

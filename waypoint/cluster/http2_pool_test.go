@@ -1,0 +1,244 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// openTunnel opens a tunnel to h.
+func (f *fakeNode) openTunnel(h *Host) message.Conn {
+	conn, err := h.Connect(context.Background(), nil)
+	if err != nil {
+		f.t.Error(err)
+	}
+	return conn
+}
+
+// wantHBONEConns verifies how many connections to the node were made in total,
+// are still open, and are in the pool.
+func (f *fakeNode) checkHBONEConnCounts(made, open, pooled int) {
+	f.t.Helper()
+	synctest.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n := 0
+	for _, c := range f.serverConns {
+		select {
+		case <-c.Done():
+		default:
+			n++
+		}
+	}
+	if len(f.serverConns) != made || n != open || f.manager.TunnelConnCount() != pooled {
+		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
+			f.manager.TunnelConnCount(), made, open, pooled)
+	}
+	if f.manager.tunnelPool.mu.Lock(); pooled == 0 && len(f.manager.tunnelPool.connGroups) > 0 {
+		f.t.Error("a group without connections is remembered")
+	}
+	f.manager.tunnelPool.mu.Unlock()
+}
+
+// TestTunnelsShareAConnection verifies that up to 100 tunnels to the pods of
+// one node share a connection.
+func TestTunnelsShareAConnection(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
+		func(f *fakeNode, _ *Host) {
+			for i := range maxStreamsPerConn {
+				f.openTunnel(f.cluster.Hosts()[i%2])
+			}
+			f.checkHBONEConnCounts(1, 1, 1)
+			f.openTunnel(f.cluster.Hosts()[0])
+			f.checkHBONEConnCounts(2, 2, 2)
+			f.manager.Close()
+			f.checkHBONEConnCounts(2, 0, 0)
+			if _, err := f.cluster.manager.connectHops(context.Background(), podEndpoint(1).Hops,
+				dialParams{}); err == nil {
+				f.t.Error("a tunnel after the end")
+			}
+			f.checkHBONEConnCounts(2, 0, 0)
+		})
+}
+
+// TestTunnelConnectionCloseConditions verifies that a connection closes after
+// its last allowed tunnel, after its idle timeout, and after a GOAWAY. The next
+// tunnel then uses a new connection.
+func TestTunnelConnectionCloseConditions(t *testing.T) {
+	limited := podEndpoint(1)
+	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeNode, h *Host) {
+		first, second := f.openTunnel(h), f.openTunnel(h)
+		time.Sleep(time.Minute)
+		f.checkHBONEConnCounts(1, 1, 0)
+		_, _ = first.Close(), second.Close()
+		_ = f.openTunnel(h).Close()
+		time.Sleep(4 * time.Minute)
+		f.checkHBONEConnCounts(2, 1, 1)
+		time.Sleep(7 * time.Minute)
+		f.checkHBONEConnCounts(2, 0, 0)
+	})
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		old := f.openTunnel(h)
+		go f.serverConns[0].Shutdown(0)
+		time.Sleep(time.Minute)
+		f.checkHBONEConnCounts(1, 1, 0)
+		f.openTunnel(h)
+		_ = old.Close()
+		time.Sleep(time.Minute)
+		f.checkHBONEConnCounts(2, 1, 1)
+	})
+}
+
+// TestConnectionIsRetiredAfterManyResets verifies that a connection is retired
+// when a client keeps resetting tunnels, before the peer would close it and
+// fail the other tunnels.
+func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		lasting := f.openTunnel(h)
+		reset := func(n int) {
+			for range n {
+				f.openTunnel(h).Reset(message.Cancel)
+				synctest.Wait()
+			}
+		}
+		reset(maxExcessResets + 1)
+		f.checkHBONEConnCounts(1, 1, 1)
+		reset(1)
+		time.Sleep(time.Minute)
+		f.checkHBONEConnCounts(2, 2, 1)
+		_ = lasting.Close()
+		time.Sleep(time.Minute)
+		f.checkHBONEConnCounts(2, 1, 1)
+	})
+}
+
+// slowDial returns a function that connects to the node after one second,
+// except that its first failures calls fail. count returns the number of calls
+// so far.
+func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.Conn, error), count func() int) {
+	var mu sync.Mutex
+	n := 0
+	count = func() int { mu.Lock(); defer mu.Unlock(); return n }
+	return func(ctx context.Context) (message.Conn, error) {
+		mu.Lock()
+		n++
+		fails := n <= failures
+		mu.Unlock()
+		if time.Sleep(time.Second); fails {
+			return nil, errors.New("refused")
+		}
+		return f.manager.connectHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
+	}, count
+}
+
+// TestCallersShareAPendingDial verifies that callers wait for a connection that
+// is being dialed, up to its capacity, and that a failed dial fails only the
+// caller that started it.
+func TestCallersShareAPendingDial(t *testing.T) {
+	for _, c := range []struct {
+		callers, failures int
+		maxRequests       uint32
+		concurrent, total int
+	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
+		withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+			dial, count := f.slowDial(c.failures)
+			results := make(chan error, c.callers)
+			for range c.callers {
+				go func() {
+					_, _, err := f.manager.tunnelPool.openStream(context.Background(), "k", dial,
+						poolConfig{maxRequests: c.maxRequests})
+					results <- err
+				}()
+			}
+			synctest.Wait()
+			concurrent, failed := count(), 0
+			for range c.callers {
+				if <-results != nil {
+					failed++
+				}
+			}
+			if concurrent != c.concurrent || count() != c.total || failed != c.failures {
+				f.t.Errorf("%+v: %d dial at once, %d in all, %d fail", c, concurrent, count(), failed)
+			}
+		})
+	}
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+		dial, _ := f.slowDial(1)
+		go func() { _, _, _ = f.manager.tunnelPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
+		defer cancel()
+		_, _, err := f.manager.tunnelPool.openStream(ctx, "k", dial, poolConfig{})
+		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
+			f.t.Errorf("one who cannot wait: %v", err)
+		}
+		time.Sleep(time.Second)
+		f.checkHBONEConnCounts(0, 0, 0)
+	})
+}
+
+// TestPoolClosesWhileConnecting verifies that a connection whose dial completes
+// after the pool was closed is closed too.
+func TestPoolClosesWhileConnecting(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
+		dial, _ := f.slowDial(0)
+		time.AfterFunc(time.Second/2, f.manager.tunnelPool.close)
+		if _, _, err := f.manager.tunnelPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
+			f.t.Error("a stream of a pool that is closed")
+		}
+		f.checkHBONEConnCounts(1, 0, 0)
+	})
+}
+
+// TestPingDetectsStalledConnection verifies that a connection that ignores a
+// PING gets no new tunnels after one second and is closed after twenty, unless
+// it receives data in the meantime.
+func TestPingDetectsStalledConnection(t *testing.T) {
+	for _, responds := range []bool{true, false} {
+		withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+			f.openTunnel(h)
+			// Wait until the liveness check stops, because this test runs the
+			// ticks itself.
+			time.Sleep(time.Minute)
+			p, key := f.manager.tunnelPool, poolKeyForHops(podEndpoint(1).Hops[:1])
+			advanceTicks := func(n int) {
+				for range n {
+					synctest.Wait()
+					p.checkPings()
+				}
+			}
+			f.clientConns[0].dropping.Store(!responds)
+			if p.pingGroup("other") || p.isGroupStalled("other") || p.pingGroup(key) || p.pingGroup(key) ||
+				len(p.pingedConns) != 1 {
+				f.t.Errorf("silent before it was waited for; %d are asked", len(p.pingedConns))
+			}
+			if advanceTicks(ticksPerSecond - 1); p.isGroupStalled(key) {
+				f.t.Error("silent before a second")
+			}
+			if advanceTicks(1); p.isGroupStalled(key) == responds {
+				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
+			}
+			if !responds && !p.pingGroup(key) {
+				f.t.Error("asked again, it is not known to be silent")
+			}
+			advanceTicks(pingTimeoutTicks - ticksPerSecond)
+			f.checkHBONEConnCounts(1, 1, 1)
+			advanceTicks(1)
+			if responds {
+				f.checkHBONEConnCounts(1, 1, 1)
+			} else {
+				f.checkHBONEConnCounts(1, 0, 0)
+			}
+			if len(p.pingedConns) > 0 {
+				f.t.Error("it is still waited for")
+			}
+		})
+	}
+}

@@ -1,0 +1,228 @@
+package cluster
+
+import (
+	"errors"
+	"math"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A PickContext holds the properties of a request or connection that load
+// balancing uses.
+type PickContext struct {
+	// OriginalDst is the tunnel's destination. It is used by ORIGINAL_DST
+	// clusters.
+	OriginalDst netip.AddrPort
+	// DynamicHost is the host that the client requested, taken from the
+	// request's authority or the session's SNI. It is used by clusters whose
+	// endpoints are DNS names chosen by clients. DynamicPort applies if
+	// DynamicHost has no port; zero means the cluster's configured port.
+	DynamicHost string
+	DynamicPort uint16
+	// SkipHosts lists the hosts used by earlier attempts of the same request
+	// (the previous_hosts retry predicate). Pick chooses again up to
+	// SkipAttempts times to avoid them, and then accepts any host.
+	SkipHosts    []*Host
+	SkipAttempts int
+	// SkipPriorities is a bit mask of priorities to exclude, as long as another
+	// priority has a usable host (the previous_priorities retry priority).
+	SkipPriorities uint16
+	// Hash is the request's hash (route.Forward.Hash) for RING_HASH and MAGLEV.
+	// If HasHash is false, these policies pick at random.
+	Hash    uint64
+	HasHash bool
+}
+
+// ErrNoHealthyHost means that the cluster has no usable host, which results in
+// a 503 with the response flag UH.
+var ErrNoHealthyHost = errors.New("no healthy upstream")
+
+// Pick chooses a host. It selects a priority, then a locality if
+// LB.LocalityWeighted is set, and then a host by the cluster's policy:
+//   - LEAST_REQUEST is described in lb_leastrequest.go.
+//   - ROUND_ROBIN takes the hosts in turn, in proportion to their weights.
+//   - RANDOM ignores endpoint weights, as it does in Envoy.
+//   - RING_HASH and MAGLEV look up the request's hash in a table of the hosts.
+//   - Balancing by load reports is described in lb_wrr.go.
+//
+// Ejected hosts count as unhealthy, and new hosts get less traffic during slow
+// start.
+//
+// Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
+// An error is either [ErrNoHealthyHost] or a *NameError.
+func (c *Cluster) Pick(p *PickContext) (*Host, error) {
+	v := c.snapshot.Load()
+	if v.warming != nil {
+		v.warming.wait()
+		v = c.snapshot.Load()
+	}
+	if v.originalDstHosts != nil {
+		return c.pickOriginalDst(v, p)
+	}
+	if v.dnsCache != nil {
+		return v.dnsCache.pickHost(p.DynamicHost, p.DynamicPort)
+	}
+	if c.recoveryTrialHost.Load() != nil {
+		if h := c.recoveryTrialHost.Swap(nil); h != nil && h.IsAvoidedByLB() && h.Liveness() == Unresponsive {
+			return h, nil
+		}
+	}
+	for attempt := 0; ; attempt++ {
+		h := c.pickNonEjectedHost(v, p, attempt)
+		if h == nil && c.waitForFirstLookup() {
+			v = c.snapshot.Load()
+			h = c.pickNonEjectedHost(v, p, attempt)
+		}
+		if h == nil {
+			c.Stats.NoneHealthy.Add(1)
+			return nil, ErrNoHealthyHost
+		}
+		if attempt >= p.SkipAttempts || !slices.Contains(p.SkipHosts, h) {
+			return h, nil
+		}
+	}
+}
+
+func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, error) {
+	dst := p.OriginalDst
+	if !dst.IsValid() {
+		c.Stats.NoneHealthy.Add(1)
+		return nil, ErrNoHealthyHost
+	}
+	if h, ok := v.originalDstHosts.Load(dst); ok {
+		return h.(*Host), nil
+	}
+	o := v.cfg.OriginalDst
+	display := dst.String()
+	if o.DisplayName != nil {
+		display = o.DisplayName(dst)
+	}
+	h := &Host{cluster: c, Key: dst.String()}
+	h.setEndpoint(&compiled.Endpoint{
+		Key: h.Key, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
+	}, false)
+	got, _ := v.originalDstHosts.LoadOrStore(dst, h)
+	return got.(*Host), nil
+}
+
+// choosePriority selects a priority level using draw, a number in [0, 1). Each
+// level receives as much of the remaining traffic as its health allows. Levels
+// whose bits are set in skip are excluded, unless no other level has capacity.
+// It may return nil if no level has capacity.
+func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLevel {
+	if len(v.priorityLevels) == 1 {
+		return &v.priorityLevels[0]
+	}
+	var health [16]float64
+	total := 0.0
+	n := min(len(v.priorityLevels), len(health))
+	for i := range n {
+		if skip&(1<<i) == 0 {
+			health[i] = v.priorityLevels[i].trafficCapacity
+			total += health[i]
+		}
+	}
+	if total == 0 && skip != 0 {
+		return v.choosePriority(draw, 0)
+	}
+	if total == 0 {
+		return nil
+	}
+	// If the total capacity is below 1, scale the shares up so that every
+	// request is assigned a level.
+	x := draw * min(1, total)
+	for i := range n {
+		if x < health[i] {
+			return &v.priorityLevels[i]
+		}
+		x -= health[i]
+	}
+	for i := n - 1; i >= 0; i-- { // reached only through rounding errors
+		if health[i] > 0 {
+			return &v.priorityLevels[i]
+		}
+	}
+	return nil
+}
+
+// pickByPolicy picks a host from the priority levels of v with the cluster's
+// load balancing policy. The host may have been ejected since the levels were
+// built. It returns nil if there is no host.
+func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
+	switch v.cfg.LB.Policy {
+	case compiled.RingHash, compiled.Maglev:
+		return v.pickHostByHash(p, attempt)
+	}
+	chosen := v.choosePriority(rand.Float64(), p.SkipPriorities)
+	if chosen == nil || len(chosen.hosts) == 0 {
+		return nil
+	}
+	l := chosen.pickLocality()
+	if len(l.hosts) == 1 {
+		return l.hosts[0]
+	}
+	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random &&
+		lb.Policy != compiled.ClientSideWRR {
+		return l.pickLeastRequest(lb, &c.pickCounter)
+	}
+	h := c.pickFromHostSet(v, l)
+	if s := v.cfg.LB.SlowStart; s != nil {
+		for range maxSlowStartRepicks {
+			if rand.Float64() < h.slowStartFactor(s) {
+				break
+			}
+			h = c.pickFromHostSet(v, l)
+		}
+	}
+	return h
+}
+
+// maxSlowStartDraws limits how often a pick is repeated because it chose a host
+// in slow start. If all hosts are new, four out of five picks finish within the
+// limit, and the rest use their last draw.
+const maxSlowStartRepicks = 16
+
+// slowStartFactor returns the fraction of its normal traffic that h should
+// currently receive. Accepting a pick with this probability multiplies the
+// host's effective weight by the factor.
+func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
+	age := time.Since(h.createdAt)
+	if age >= s.Window {
+		return 1
+	}
+	return max(s.MinWeight, math.Pow(float64(max(age, 0))/float64(s.Window), 1/s.Aggression))
+}
+
+// pickFrom picks a host for the policies that do not depend on the number of
+// active requests. It does not apply slow start.
+func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
+	switch v.cfg.LB.Policy {
+	case compiled.RoundRobin:
+		if l.hasEqualWeights() {
+			return l.hosts[c.pickCounter.Add(1)%uint64(len(l.hosts))]
+		}
+		return l.pickWeightedRoundRobin(c.pickCounter.Add(1))
+	case compiled.ClientSideWRR:
+		return l.pickByLoad(&c.pickCounter, v.cfg.LB.LoadReports)
+	default:
+		return l.hosts[rand.IntN(len(l.hosts))]
+	}
+}
+
+// pickHashed picks a host for RING_HASH or MAGLEV. As in Envoy, the hash also
+// selects the priority, so equal hashes use the same level.
+func (v *clusterSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
+	hash := p.Hash
+	if !p.HasHash {
+		hash = rand.Uint64()
+	}
+	l := v.choosePriority(float64(hash%100)/100, p.SkipPriorities)
+	if l == nil || len(l.hosts) == 0 {
+		return nil
+	}
+	return l.hashTable().hostFor(hash, attempt)
+}

@@ -1,0 +1,151 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// A hostProbe periodically checks whether a host that is down has recovered. It
+// runs at most one probe at a time.
+//
+// An [Unreachable] host is probed with an empty connection over all its hops.
+// An [Unresponsive] host can only be probed with a request, and there is no
+// synthetic request that every application would understand. While a request is
+// pending at the host, its response serves as the probe. Otherwise, a client's
+// request is occasionally sent there as a trial.
+type recoveryProbe struct {
+	// ticksUntilNext counts down to the next probe, and backoffTicks is the
+	// delay between that probe and the one after it.
+	ticksUntilNext, backoffTicks int
+	// stateAfterConnect is the state to which the host returns when it accepts
+	// a connection. That is not always Responsive, because a hung process
+	// accepts connections until its backlog is full.
+	stateAfterConnect Liveness
+
+	inFlight           atomic.Bool
+	cancel             atomic.Pointer[context.CancelFunc] // cancels the probe's dial
+	blockedByConnLimit atomic.Bool                        // max_connections prevented the last probe
+}
+
+// The delay between connection probes doubles from minProbeBackoff to
+// maxProbeBackoff. Trial requests are sent every maxProbeBackoff. All values
+// are in liveness ticks.
+const (
+	minProbeBackoffTicks = 1 * ticksPerSecond
+	maxProbeBackoffTicks = 8 * ticksPerSecond
+	// busyTrialDelay is the additional delay before a trial request while
+	// another request is pending at the host. The pending request may be a long
+	// poll or an open stream.
+	busyHostTrialDelayTicks = ticksPerMinute
+)
+
+// start begins probing h, which has just gone down. was is the host's previous
+// state.
+func (p *recoveryProbe) start(h *Host, prevState Liveness) {
+	p.ticksUntilNext, p.backoffTicks, p.stateAfterConnect = 0, minProbeBackoffTicks, prevState
+	if h.Liveness() == Unresponsive {
+		p.ticksUntilNext = maxProbeBackoffTicks
+	}
+	p.blockedByConnLimit.Store(false)
+	p.tick(h)
+}
+
+func (p *recoveryProbe) tick(h *Host) {
+	if p.inFlight.Load() {
+		return
+	}
+	if p.ticksUntilNext--; p.ticksUntilNext > 0 {
+		return
+	}
+	if h.Liveness() == Unresponsive {
+		if h.InFlight() > 0 && p.ticksUntilNext > -busyHostTrialDelayTicks {
+			return
+		}
+		p.ticksUntilNext = maxProbeBackoffTicks
+		h.cluster.recoveryTrialHost.Store(h)
+		return
+	}
+	p.ticksUntilNext, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
+	p.inFlight.Store(true)
+	go func() {
+		defer p.inFlight.Store(false)
+		if h.probeConnect() {
+			h.recordConnectSuccess()
+		}
+	}()
+}
+
+// resetBackoff makes the next probe run on the next tick. It is called when
+// another host recovers, because this host may have recovered too, and the
+// first host should not carry all the traffic until later probes. A dial in
+// progress is canceled, because the kernel may wait for seconds before it
+// retransmits the SYN.
+func (p *recoveryProbe) resetBackoff() {
+	if p.backoffTicks > minProbeBackoffTicks {
+		p.ticksUntilNext, p.backoffTicks = 1, minProbeBackoffTicks
+		if cancel := p.cancel.Load(); cancel != nil {
+			(*cancel)()
+		}
+	}
+}
+
+// recordConnectSuccess records that an unreachable host accepted a connection,
+// so that the next liveness tick can restore it.
+func (h *Host) recordConnectSuccess() {
+	if h.Liveness() == Unreachable {
+		h.liveness.connectSucceeded.Store(true)
+	}
+}
+
+// probeConnect reports whether the host responds to a connection attempt. If
+// the attempt takes a second or more, a second attempt shows whether the path
+// was interrupted or is always slow. In the latter case, the cluster's
+// dialGraceTicks is raised, and then decays over time.
+func (h *Host) probeConnect() bool {
+	c := h.cluster
+	for retried := false; ; retried = true {
+		start := time.Now()
+		if !h.probeConnectOnce() {
+			return false
+		}
+		ticks := int32(time.Since(start) / livenessTickInterval)
+		if ticks < int32(ticksPerSecond) {
+			return true
+		}
+		if retried {
+			c.dialGraceTicks.Store(max(c.dialGraceTicks.Load(), 3*ticks))
+			return true
+		}
+	}
+}
+
+func (h *Host) probeConnectOnce() bool {
+	ctx, cancel := context.WithTimeout(h.cluster.manager.ctx, h.cluster.ConnectTimeout())
+	defer cancel()
+	h.liveness.probe.cancel.Store(&cancel)
+	full := !h.reserveConnection()
+	h.liveness.probe.blockedByConnLimit.Store(full)
+	if full {
+		return false
+	}
+	// Do not keep the reservation. A probe may wait for seconds, and sessions
+	// to other endpoints would be rejected in the meantime.
+	h.releaseConnection()
+	conn, err := h.dialHops(ctx, dialParams{binding: h.cluster.BindingForSession(netip.AddrPort{}, netip.AddrPort{})})
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err == nil || !isNoResponseError(ctx, err)
+}
+
+// isNoResponseError reports whether a dial failed because it timed out, was
+// canceled, or found no route to the host. A "connection refused" error does
+// not count, because the host did respond.
+func isNoResponseError(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) ||
+		errors.Is(err, syscall.ETIMEDOUT)
+}

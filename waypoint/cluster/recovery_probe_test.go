@@ -1,0 +1,491 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A livenessFixture is a cluster of two endpoints on a fake clock. The second
+// endpoint is healthy, and the test controls how the first one responds to
+// dials.
+type livenessFixture struct {
+	*Cluster
+	controlledHost, healthyHost *Host
+	startTime                   time.Time
+
+	mu        sync.Mutex
+	dialDelay time.Duration
+	dialErr   error
+	dialTimes []string // of the first endpoint
+	log       strings.Builder
+}
+
+func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(w *livenessFixture)) {
+	t.Helper()
+	synctest.Test(t, func(*testing.T) {
+		w := &livenessFixture{startTime: time.Now()}
+		m := NewManager(Options{Dialer: w, Logger: slog.New(slog.NewTextHandler(w, nil))})
+		defer m.Close()
+		if cfg.Endpoints = makeEndpoints(2); cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
+			cfg.CircuitBreakers = unlimitedBreakers
+		}
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
+		w.Cluster = m.Get("c")
+		w.controlledHost, w.healthyHost = w.Hosts()[0], w.Hosts()[1]
+		do(w)
+	})
+}
+
+func (w *livenessFixture) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.log.Write(p)
+}
+
+// setDialResult sets the duration and the error of later dials to the first
+// endpoint.
+func (w *livenessFixture) setDialResult(takes time.Duration, fails error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dialDelay, w.dialErr = takes, fails
+}
+
+func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if address == w.controlledHost.Key {
+		w.mu.Lock()
+		takes, fails := w.dialDelay, w.dialErr
+		w.dialTimes = append(w.dialTimes, time.Since(w.startTime).String())
+		w.mu.Unlock()
+		select {
+		case <-time.After(takes):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if fails != nil {
+			return nil, fails
+		}
+	}
+	c, _ := net.Pipe()
+	return c, nil
+}
+
+// takeDialsAndLog returns the times at which the first endpoint was dialed and
+// the log output, both since the previous call.
+func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
+	synctest.Wait()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	dialed, log = strings.Join(w.dialTimes, " "), w.log.String()
+	w.dialTimes = nil
+	w.log.Reset()
+	return dialed, log
+}
+
+// timeUntil advances the clock tick by tick until the first endpoint is in
+// state s, and returns the elapsed time. It stops after a minute.
+func (w *livenessFixture) timeUntilLiveness(s Liveness) (d time.Duration) {
+	for synctest.Wait(); w.controlledHost.Liveness() != s && d < time.Minute; synctest.Wait() {
+		time.Sleep(livenessTickInterval)
+		d += livenessTickInterval
+	}
+	return d
+}
+
+func completeRequest(h *Host) {
+	h.Stats.RequestsSuccess.Add(1)
+	h.ReportResponse(200)
+	h.EndRequest()
+}
+
+// TestDialErrorsThatMarkHostUnreachable verifies that a failed dial marks a
+// host as unreachable only if the host did not respond at all.
+func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
+	for err, unreachable := range map[error]bool{
+		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
+	} {
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.setDialResult(0, err)
+			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			if got := w.timeUntilLiveness(Unreachable); (got == livenessTickInterval) != unreachable {
+				t.Errorf("%v: silent after %v", err, got)
+			}
+		})
+	}
+	for _, ours := range []bool{true, false} { // the cluster's timeout, or the caller's
+		withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *livenessFixture) {
+			w.setDialResult(time.Hour, nil)
+			ctx, cancel := context.WithTimeout(context.Background(),
+				map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
+			defer cancel()
+			_, _ = w.controlledHost.Connect(ctx, nil)
+			if got := w.timeUntilLiveness(Unreachable); (got < time.Minute) != ours {
+				t.Errorf("the cluster's timeout: %v; silent after %v", ours, got)
+			}
+		})
+	}
+}
+
+// TestProbeBackoffAndRecovery verifies that an unreachable endpoint is probed
+// immediately, and then at intervals that double up to eight seconds.
+// "Connection refused" counts as a response.
+func TestProbeBackoffAndRecovery(t *testing.T) {
+	for _, back := range []error{nil, syscall.ECONNREFUSED} {
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			time.Sleep(25 * time.Second)
+			dialed, log := w.takeDialsAndLog()
+			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
+				!strings.Contains(log,
+					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
+				t.Errorf("dialled at %s; the log has %s", dialed, log)
+			}
+			w.setDialResult(0, back)
+			took := w.timeUntilLiveness(Responsive)
+			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.controlledHost.IsAvoidedByLB() ||
+				!strings.Contains(log, "is responding again") {
+				t.Errorf("back after %v; the log has %s", took, log)
+			}
+			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.inLivenessCheck.Load() {
+				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(),
+					w.inLivenessCheck.Load())
+			}
+			w.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			if took := w.timeUntilLiveness(Unreachable); took != livenessTickInterval {
+				t.Errorf("after the rounds had rested: silent after %v", took)
+			}
+		})
+	}
+}
+
+// TestProbesOneAtATime verifies that probes do not overlap, and that a
+// long-pending probe is restarted when another endpoint recovers.
+func TestProbesOneAtATime(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
+		w.setDialResult(time.Hour, nil)
+		if _, err := w.controlledHost.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
+			time.Since(w.startTime) != 1250*time.Millisecond {
+			t.Errorf("after %v: %v", time.Since(w.startTime), err)
+		}
+		time.Sleep(13850 * time.Millisecond)
+		synctest.Wait()
+		// Synchronize with the previous and next liveness ticks, which access
+		// the same state.
+		w.manager.livenessChecker.mu.Lock()
+		w.applyLivenessChanges([]livenessChange{{w.healthyHost, Responsive}})
+		w.manager.livenessChecker.mu.Unlock()
+		time.Sleep(time.Second)
+		if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s 12.25s 15.25s" {
+			t.Errorf("dialled at %s", dialed)
+		}
+	})
+}
+
+// TestDialGraceAdaptsToSlowPath verifies that a path that is always slow is not
+// treated as unreachable. The cluster learns to wait three times the dial time,
+// and then halves that grace period every minute.
+func TestDialGraceAdaptsToSlowPath(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+		w.setDialResult(2100*time.Millisecond, nil)
+		if _, err := w.controlledHost.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
+			t.Errorf("at first: %v", err)
+		}
+		if took := w.timeUntilLiveness(Responsive); took != 4250*time.Millisecond ||
+			int(w.dialGraceTicks.Load()) != 6*ticksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
+		}
+		if _, err := w.controlledHost.Connect(context.Background(), nil); err != nil {
+			t.Errorf("then: %v", err)
+		}
+		w.healthyHost.BeginRequest()
+		if time.Sleep(time.Minute); int(w.dialGraceTicks.Load()) != 3*ticksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.dialGraceTicks.Load())
+		}
+	})
+	// An interruption adds no grace.
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+		w.setDialResult(2100*time.Millisecond, nil)
+		_, _ = w.controlledHost.Connect(context.Background(), nil)
+		synctest.Wait()
+		w.setDialResult(800*time.Millisecond, nil)
+		if took := w.timeUntilLiveness(Responsive); took != 3*time.Second || w.dialGraceTicks.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
+		}
+	})
+}
+
+// TestRecoveryWhenLimitBlocksProbe verifies that a response restores an
+// endpoint if max_connections prevents a probe, and that a request waiting for
+// a connection to it picks another host.
+func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
+	for limit, back := range map[uint32]bool{1: true, 9: false} {
+		withLivenessFixture(t, compiled.Cluster{
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
+		}, func(w *livenessFixture) {
+			w.controlledHost.TryBeginSession()
+			w.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			w.timeUntilLiveness(Unreachable)
+			if _, err := w.controlledHost.Acquire(context.Background(), message.HTTP11,
+				nil); !errors.Is(err, ErrHostUnreachable) {
+				t.Errorf("max_connections %d: %v", limit, err)
+			}
+			if time.Sleep(5 * time.Second); w.controlledHost.Liveness() != Unreachable ||
+				w.controlledHost.Stats.ConnectActive.Load() != 1 {
+				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.controlledHost.Liveness(),
+					w.controlledHost.Stats.ConnectActive.Load())
+			}
+			w.controlledHost.MarkAlive()
+			if took := w.timeUntilLiveness(Responsive); (took == livenessTickInterval) != back {
+				t.Errorf("max_connections %d: back after %v", limit, took)
+			}
+		})
+	}
+}
+
+// TestProbesDoNotUseConnectionLimit verifies that a pending probe does not
+// count against max_connections.
+func TestProbesDoNotUseConnectionLimit(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
+		func(w *livenessFixture) {
+			w.setDialResult(time.Hour, nil)
+			_, _ = w.controlledHost.Connect(context.Background(), nil)
+			if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
+				t.Fatalf("dialled at %s: no probe is under way", dialed)
+			}
+			if !w.healthyHost.TryBeginSession() || w.healthyHost.TryBeginSession() {
+				t.Error("there has to be room for one session")
+			}
+		})
+}
+
+// simulateIgnoredRequests starts requests on the first endpoint that never get
+// a response. The other endpoint responds to some requests and leaves others
+// waiting.
+func (w *livenessFixture) simulateIgnoredRequests(requests, responded, waiting int) {
+	w.healthyHost.BeginRequest() // so that the check observes both hosts
+	time.Sleep(2 * time.Second)
+	synctest.Wait()
+	completeRequest(w.healthyHost)
+	for range requests {
+		w.controlledHost.BeginRequest()
+	}
+	for i := range responded + waiting {
+		if w.healthyHost.BeginRequest(); i < responded {
+			completeRequest(w.healthyHost)
+		}
+	}
+}
+
+// TestUnresponsiveThreshold verifies that an endpoint is marked as unresponsive
+// when the probability that it ignored all its requests by coincidence is below
+// one in a million.
+func TestUnresponsiveThreshold(t *testing.T) {
+	for _, c := range []struct {
+		policy                       compiled.LBPolicy
+		requests, responded, waiting int
+		unresponsive                 bool
+	}{
+		{compiled.Random, 3, 105, 0, true}, // 106³ < e¹⁴ < 107³
+		{compiled.Random, 3, 104, 0, false},
+		{compiled.Random, 2, 5000, 0, false},
+		{compiled.Random, 5, 15, 0, true},
+		{compiled.Random, 5, 14, 0, false},
+		{compiled.Random, 21, 49, 50, true}, // half are pending at the other host too
+		{compiled.Random, 20, 49, 50, false},
+		{compiled.RingHash, 50, 500, 0, false},
+		{compiled.Maglev, 50, 500, 0, false},
+	} {
+		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(w *livenessFixture) {
+			w.simulateIgnoredRequests(c.requests, c.responded, c.waiting)
+			if took := w.timeUntilLiveness(Unresponsive); took != map[bool]time.Duration{true: 1250 * time.Millisecond,
+				false: time.Minute}[c.unresponsive] {
+				t.Errorf("%+v: mute after %v", c, took)
+			}
+		})
+	}
+}
+
+// TestUnresponsiveHostGetsTrialRequests verifies that an unresponsive endpoint
+// receives a client's request every eight seconds, or a minute later while a
+// request is pending there. A response restores it.
+func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
+	for waits, want := range map[bool]string{
+		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
+	} {
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.simulateIgnoredRequests(5, 100, 0)
+			w.timeUntilLiveness(Unresponsive)
+			for i := 0; i < 4 || i == 4 && !waits; i++ {
+				w.controlledHost.EndRequest()
+			}
+			var tried []string
+			for start := time.Now(); time.Since(start) < 70*time.Second; time.Sleep(livenessTickInterval) {
+				for synctest.Wait(); ; {
+					if h, _ := w.Pick(&PickContext{}); h != w.controlledHost {
+						break
+					}
+					tried = append(tried, time.Since(start).String())
+				}
+			}
+			dialed, log := w.takeDialsAndLog()
+			if got := strings.Join(tried, " "); got != want || dialed != "" ||
+				!strings.Contains(log, "does not respond to requests") {
+				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
+			}
+			w.controlledHost.MarkAlive()
+			if took := w.timeUntilLiveness(Responsive); took != livenessTickInterval || w.timeUntilLiveness(Unresponsive) != time.Minute {
+				t.Errorf("back after %v, and then it %v", took, w.controlledHost.Liveness())
+			}
+		})
+	}
+}
+
+// TestSlowEndpointGetsMoreTime verifies that an endpoint that was marked as
+// unresponsive, but was only slow, gets more time on each later occasion, up to
+// five seconds.
+func TestSlowEndpointGetsMoreTime(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+		var took []time.Duration
+		w.simulateIgnoredRequests(20, 500, 0)
+		for range 5 {
+			took = append(took, w.timeUntilLiveness(Unresponsive))
+			for range 20 {
+				completeRequest(w.controlledHost)
+			}
+			w.healthyHost.BeginRequest() // keep the liveness check running
+			w.timeUntilLiveness(Responsive)
+			completeRequest(w.healthyHost)
+			for i := range 500 {
+				if i < 20 {
+					w.controlledHost.BeginRequest()
+				}
+				w.healthyHost.BeginRequest()
+				completeRequest(w.healthyHost)
+			}
+		}
+		if got := fmt.Sprint(took); got != "[1.25s 2s 4s 5s 5s]" {
+			t.Errorf("mute after %s", got)
+		}
+	})
+}
+
+// TestPingBackoffDuringIdleSession verifies that the connection of an idle
+// session is pinged at increasing intervals, and that a response stops the
+// PINGs.
+func TestPingBackoffDuringIdleSession(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		h.BeginRequest()
+		f.openTunnel(h)
+		pingTimes := func(lasts time.Duration) (at []string) {
+			for end := time.Now().Add(lasts); time.Now().Before(end); {
+				time.Sleep(livenessTickInterval)
+				synctest.Wait()
+				f.manager.tunnelPool.mu.Lock()
+				if len(f.manager.tunnelPool.pingedConns) > 0 {
+					at = append(at, time.Since(f.startTime).String())
+				}
+				f.manager.tunnelPool.mu.Unlock()
+			}
+			return at
+		}
+		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
+			f.t.Errorf("asked at %s", got)
+		}
+		h.MarkAlive()
+		if got := pingTimes(2 * time.Minute); got != nil {
+			f.t.Errorf("when all is answered: asked at %s", got)
+		}
+		h.BeginRequest()
+		if got := fmt.Sprint(pingTimes(10 * time.Second)); got != "[5m0.5s 5m7s]" {
+			f.t.Errorf("for the next one: asked at %s", got)
+		}
+	})
+}
+
+// TestUnreachableHostClosesIdleConnections verifies that idle connections to a
+// dead node are closed, because they would not work even after a new node
+// replaced it.
+func TestUnreachableHostClosesIdleConnections(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		f.checkRequestOnConn(h, nil, "1")
+		f.setTunnelBehavior(1400*time.Millisecond, true)
+		_, _ = h.Connect(context.Background(), nil)
+		if synctest.Wait(); h.Liveness() != Unreachable || h.IsAvoidedByLB() || f.tunnels[0].endReason != "closed at 1.25s" {
+			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].endReason)
+		}
+	})
+}
+
+// TestMarkAvoidedHosts verifies that max_ejection_percent limits ejected and
+// avoided hosts together.
+func TestMarkAvoidedHosts(t *testing.T) {
+	for _, c := range []struct {
+		hosts   string // w: well, s: down, e: ejected, b: s and e
+		percent uint32 // 0 if not set
+		want    string // "a" marks an avoided host
+	}{
+		{"wsss", 0, ".aaa"}, {"ssss", 0, "...."}, {"esss", 0, "...."}, {"wbss", 0, "..aa"}, {"swww", 0, "a..."},
+		{"wsss", 50, ".aa."}, {"wess", 50, "..a."}, {"wees", 50, "...."}, {"wsss", 49, ".a.."}, {"wsss", 200, ".aaa"},
+	} {
+		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
+		for i, h := range hosts {
+			h.liveness.avoidedByLB.Store(i%2 == 0) // the previous value must not matter
+			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
+				h.liveness.liveness.Store(int32(Unresponsive))
+			}
+			if c.hosts[i] == 'e' || c.hosts[i] == 'b' {
+				h.outlier.ejected.Store(true)
+				ejected++
+			}
+		}
+		markAvoidedHosts(hosts, ejected,
+			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
+		got := ""
+		for _, h := range hosts {
+			got += map[bool]string{true: "a", false: "."}[h.IsAvoidedByLB()]
+		}
+		if got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+// TestLivenessLogIsRateLimited verifies that a zone failure produces at most
+// twenty log lines per minute, and that the next line reports how many were
+// suppressed.
+func TestLivenessLogIsRateLimited(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+		for _, c := range []struct {
+			changes, lines int
+			left           string
+		}{
+			{maxLivenessLogLines + 1, maxLivenessLogLines, ""},
+			{maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""},
+		} {
+			for range c.changes {
+				w.manager.livenessLog.logChange(w.controlledHost, Responsive)
+				time.Sleep(time.Second)
+			}
+			_, log := w.takeDialsAndLog()
+			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
+				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
+				t.Errorf("%+v: %s", c, log)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}

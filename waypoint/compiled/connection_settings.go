@@ -1,0 +1,74 @@
+package compiled
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+)
+
+// HTTP2Settings holds the values of http2_protocol_options. A zero field
+// selects the default of package h2.
+type HTTP2Settings struct {
+	MaxConcurrentStreams    uint32
+	InitialStreamWindow     uint32
+	InitialConnectionWindow uint32
+	AllowConnect            bool
+	KeepaliveInterval       time.Duration
+	KeepaliveTimeout        time.Duration
+}
+
+// ApplyTo copies into o the settings that apply to both client and server
+// connections: the flow control windows and the keepalive.
+func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
+	o.InitialWindow, o.ConnWindow = p.InitialStreamWindow, p.InitialConnectionWindow
+	o.KeepaliveInterval, o.KeepaliveTimeout = p.KeepaliveInterval, p.KeepaliveTimeout
+}
+
+// HTTP2Options returns o with the connection manager's settings for downstream
+// connections applied. The lifetime fallback is used if the manager sets no
+// lifetime limits.
+func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
+	h.HTTP2.ApplyTo(&o)
+	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
+	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
+		h.MaxRequestHeaders // at most 8 MiB
+	o.IdleTimeout = h.IdleTimeout
+	o.MaxAge, o.MaxLifetimeStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
+	return o
+}
+
+// ConnectionLifetime limits how long a downstream connection is used. When a
+// limit is reached, the connection is drained: in-flight requests complete, and
+// the client is notified and opens a new connection, possibly to another
+// replica. A zero field means no limit.
+type ConnectionLifetime struct {
+	Duration time.Duration
+	// Jitter is the maximum percentage by which each connection's limits are
+	// randomly extended, so that connections opened together do not close
+	// together. Envoy extends only the duration, and documents the HTTP/2
+	// request limit as approximate.
+	Jitter float64
+	// MaxRequests limits the requests per connection. On the HBONE port, these
+	// are CONNECT requests.
+	MaxRequests uint32
+}
+
+// OrDefault returns l if it sets any limit, and other if it does not. The two
+// are never mixed, so a limit always keeps the jitter configured with it.
+func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifetime {
+	if l.Duration == 0 && l.MaxRequests == 0 {
+		return other
+	}
+	return l
+}
+
+// JitteredLimits returns the maximum duration and request count for one
+// connection, both extended by the same random jitter.
+func (l ConnectionLifetime) JitteredLimits() (time.Duration, uint32) {
+	if l.Jitter <= 0 {
+		return l.Duration, l.MaxRequests
+	}
+	factor := 1 + rand.Float64()*l.Jitter/100 // not security sensitive
+	return time.Duration(float64(l.Duration) * factor), uint32(min(float64(l.MaxRequests)*factor, 1<<32-1))
+}

@@ -1,0 +1,80 @@
+package config
+
+import (
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A filter chain is warming while it waits for an extension config (ECDS), a
+// route configuration (RDS) or a Wasm module. The previous version of the chain
+// keeps serving meanwhile, and all other chains are updated immediately. When
+// the wait times out, the new version takes effect and fails closed.
+
+const (
+	// resourceTimeout limits the wait for a resource from istiod, which
+	// normally arrives within milliseconds. It also delays that Service's
+	// policy changes, so it is short.
+	resourceWaitTimeout = 5 * time.Second
+
+	// moduleTimeout limits the wait for a plugin that is being downloaded,
+	// compiled or started. Each step has its own limit, and a failure ends the
+	// wait, so this is only a backstop. A new pod is not ready while it waits.
+	wasmModuleWaitTimeout = 5 * time.Minute
+)
+
+// warmingState is the state of a filter chain that is waiting for resources.
+type chainWarmingState struct {
+	since time.Time
+	// previous serves until the chain is warm. It is nil if the chain is new or
+	// its previous version failed closed.
+	previousChain *compiled.Chain
+}
+
+// startWarming marks a newly compiled chain as warming if it waits for
+// something. last is the previous version of the chain, or nil.
+func startWarming(ch, last *compiledChain) {
+	switch {
+	case len(ch.pendingResources) == 0:
+	case last == nil:
+		ch.warming = &chainWarmingState{since: time.Now()}
+	case last.warming != nil:
+		// Further pushes do not extend the wait.
+		ch.warming = last.warming
+	case last.result.ConfigErr == nil:
+		ch.warming = &chainWarmingState{since: time.Now(), previousChain: last.result}
+	case !slices.Equal(ch.pendingResources, last.pendingResources):
+		ch.warming = &chainWarmingState{since: time.Now()}
+	}
+}
+
+// warmingDeadline returns when the warming chain stops waiting.
+func (c *compiledChain) warmingDeadline() time.Time {
+	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
+		return c.warming.since.Add(wasmModuleWaitTimeout)
+	}
+	return c.warming.since.Add(resourceWaitTimeout)
+}
+
+// updateWarming records the listener's warming chains in p, and ends the waits
+// that have timed out.
+func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Config) {
+	for _, ch := range ls.faultyChains {
+		if ch.warming == nil {
+			continue
+		}
+		deadline := ch.warmingDeadline()
+		if !time.Now().Before(deadline) {
+			ch.warming = nil
+			continue
+		}
+		if p.WarmingChains == nil {
+			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
+		}
+		p.WarmingChains[ch.result] = ch.warming.previousChain
+		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
+			c.nextWarmingDeadline = deadline
+		}
+	}
+}

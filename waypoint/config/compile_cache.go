@@ -1,0 +1,276 @@
+package config
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"maps"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A compileCache holds the compiled parts of the last configuration. A part is
+// reused if its bytes and all of its inputs are unchanged, so the cost of a
+// push is proportional to the change.
+//
+// There are few listeners, so all of them are checked whenever a change
+// concerns listeners. There are many clusters, so
+// [resourceGraph.affectedClusters] selects the ones to check.
+type compileCache struct {
+	listeners               map[string]*compiledListener
+	clusters                map[string]*compiledCluster
+	prevListenerTargets     map[string]internalListenerTarget // listenerTargets of the last compilation
+	internalClusters        map[string]*compiled.Cluster      // clusters that lead to an internal listener
+	clustersAwaitingSecrets map[string]bool                   // clusters held back until a secret arrives
+	faultyClusters          map[string]bool                   // clusters with faults to report
+	secretRefCounts         map[SecretRef]int                 // number of clusters using each secret
+
+	clustersByEDSName map[string][]string // cluster names by assignment name
+	// edsWasUsed holds the assignments whose use may have changed since the
+	// last call to [Compiler.EDSChanges], and whether each was in use at that
+	// time.
+	edsNameWasUsed map[string]bool
+}
+
+func newCompileCache() compileCache {
+	return compileCache{
+		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
+		internalClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
+		faultyClusters: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
+		clustersByEDSName: map[string][]string{}, edsNameWasUsed: map[string]bool{},
+	}
+}
+
+// A digest identifies the bytes of a part, such as one of thousands of
+// endpoints. It is the first half of their SHA-256 hash.
+type contentDigest [16]byte
+
+func computeDigest(b []byte) (d contentDigest) {
+	sum := sha256.Sum256(b)
+	copy(d[:], sum[:])
+	return d
+}
+
+// compileInputs records everything that a part looked up while it was compiled.
+type compileInputs struct {
+	resourceLookups        []resourceLookup
+	listenerLookups        []listenerLookup
+	pendingFilterResources []*filter.Pending
+}
+
+// A resourceInput records the result of looking up a resource, which may not
+// have existed.
+type resourceLookup struct {
+	typeURL, name string
+	exists        bool
+	raw           []byte
+}
+
+// A targetInput records the result of looking up an internal listener by name.
+type listenerLookup struct {
+	listenerName string
+	internalListenerTarget
+}
+
+// A listenerTarget describes how an internal listener handles a connection:
+// internal selects a filter chain, and forwarder forwards it into a tunnel.
+// Both are nil if the listener does not exist.
+type internalListenerTarget struct {
+	chainSelector *compiled.InternalListener
+	forwarder     *tunnelForwarder
+}
+
+// An inputReader looks up resources and internal listeners for a part, and
+// records each lookup as one of the part's inputs.
+type dependencyRecorder struct {
+	*resourceGraph
+	inputs compileInputs
+}
+
+func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, bool) {
+	x, ok := r.resources.ByType(typeURL, false)[name]
+	r.inputs.resourceLookups = append(r.inputs.resourceLookups, resourceLookup{typeURL, name, ok, x.Raw})
+	return x, ok
+}
+
+// lookupListener returns the target of the named internal listener and records
+// it as an input.
+func (r *dependencyRecorder) lookupListener(listener string) internalListenerTarget {
+	inputs := listenerLookup{listener, r.listenerTargets[listener]}
+	// A cluster's endpoints usually refer to the same listener.
+	if !slices.Contains(r.inputs.listenerLookups, inputs) {
+		r.inputs.listenerLookups = append(r.inputs.listenerLookups, inputs)
+	}
+	return inputs.internalListenerTarget
+}
+
+// inputsUnchanged reports whether every lookup in in would still return the
+// same result. It also points in at the bytes of the newest resources, so that
+// older copies can be freed.
+func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
+	for i := range inputs.resourceLookups {
+		prev := &inputs.resourceLookups[i]
+		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
+		if exists != prev.exists || !equalBytes(r.Raw, prev.raw) {
+			return false
+		}
+		prev.raw = r.Raw
+	}
+	return !slices.ContainsFunc(inputs.pendingFilterResources, func(p *filter.Pending) bool { return p.IsDone() }) &&
+		g.listenerTargetsUnchanged(inputs)
+}
+
+// targetsUnchanged reports whether the internal listeners recorded in in still
+// have the same targets.
+func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileInputs) bool {
+	return !slices.ContainsFunc(inputs.listenerLookups, func(prev listenerLookup) bool {
+		return g.listenerTargets[prev.listenerName] != prev.internalListenerTarget
+	})
+}
+
+// affectedClusters returns the names of the clusters that may need to be
+// recompiled. A cluster is affected if it changed, if its endpoints changed, if
+// an internal listener that it refers to changed, or if its wait for secrets is
+// over.
+func (g *resourceGraph) affectedClusters(changed ResourceChanges) map[string]bool {
+	touched := map[string]bool{}
+	add := func(names []string) {
+		for _, name := range names {
+			touched[name] = true
+		}
+	}
+	add(changed[TypeCluster])
+	for _, name := range changed[TypeEndpoint] {
+		add(g.clustersByEDSName[name])
+	}
+	if !maps.Equal(g.listenerTargets, g.prevListenerTargets) {
+		for name, c := range g.clusters {
+			if !g.listenerTargetsUnchanged(&c.inputs) {
+				touched[name] = true
+			}
+		}
+	}
+	for name := range g.clustersAwaitingSecrets {
+		if g.isSecretWaitOver(g.clusters[name].base) {
+			touched[name] = true
+		}
+	}
+	// Resolving a forwarder may already have replaced the base of its cluster.
+	for _, t := range g.listenerTargets {
+		if t.forwarder != nil {
+			if c := g.clusters[t.forwarder.cluster.name]; c != nil && c.result == nil {
+				touched[t.forwarder.cluster.name] = true
+			}
+		}
+	}
+	return touched
+}
+
+// storeCluster caches the cluster base b, still without endpoints, and returns
+// the new entry. It replaces any entry with the same name.
+func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *compiledCluster {
+	m.removeCluster(name)
+	now := &compiledCluster{raw: raw, base: b}
+	m.clusters[name] = now
+	for _, s := range b.secrets {
+		m.secretRefCounts[s]++
+	}
+	if b.edsName != "" {
+		m.recordEDSChange(b.edsName)
+		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
+	}
+	if b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 {
+		m.clustersAwaitingSecrets[name] = true
+	}
+	return now
+}
+
+// removeCluster removes the named cluster from the cache and its indexes.
+func (m *compileCache) removeCluster(name string) {
+	old := m.clusters[name]
+	if old == nil {
+		return
+	}
+	delete(m.clusters, name)
+	delete(m.clustersAwaitingSecrets, name)
+	delete(m.internalClusters, name)
+	delete(m.faultyClusters, name)
+	for _, s := range old.base.secrets {
+		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
+			delete(m.secretRefCounts, s)
+		}
+	}
+	if eds := old.base.edsName; eds != "" {
+		m.recordEDSChange(eds)
+		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
+			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
+			delete(m.clustersByEDSName, eds)
+		}
+	}
+}
+
+func (m *compileCache) recordEDSChange(name string) {
+	if _, noted := m.edsNameWasUsed[name]; !noted {
+		m.edsNameWasUsed[name] = m.clustersByEDSName[name] != nil
+	}
+}
+
+// EDSNames returns the sorted names of the assignments that the clusters of the
+// last compilation use or wait for.
+func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.clustersByEDSName)) }
+
+// EDSChanges returns the names added to and removed from [Compiler.EDSNames]
+// since the previous call to EDSChanges, in unspecified order.
+func (c *Compiler) EDSChanges() (added, removed []string) {
+	for name, before := range c.edsNameWasUsed {
+		switch inUse := c.clustersByEDSName[name] != nil; {
+		case inUse && !before:
+			added = append(added, name)
+		case before && !inUse:
+			removed = append(removed, name)
+		}
+	}
+	c.edsNameWasUsed = map[string]bool{}
+	return added, removed
+}
+
+// SecretNames returns the secrets that the TLS contexts of the last compilation
+// refer to, sorted by name.
+func (c *Compiler) SecretNames() []SecretRef {
+	set := maps.Clone(c.secretRefCounts)
+	for _, ls := range c.listeners {
+		if ls.socketListener == nil {
+			continue // internal listeners do not terminate TLS
+		}
+		for _, ch := range ls.chains {
+			for _, s := range ch.secrets {
+				set[s]++
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(set), func(a, b SecretRef) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// ECDSNames returns the sorted names of the extension configs that the chains
+// of the last compilation refer to.
+func (c *Compiler) ECDSNames() []string { return c.referencedNames(TypeExtension) }
+
+// RDSNames returns the sorted names of the route configurations that the chains
+// of the last compilation refer to. It is usually empty, because istiod sends a
+// waypoint's routes inline.
+func (c *Compiler) RDSNames() []string { return c.referencedNames(TypeRoute) }
+
+func (c *Compiler) referencedNames(typeURL string) []string {
+	set := map[string]bool{}
+	for _, ls := range c.listeners {
+		for _, ch := range ls.chains {
+			for _, inputs := range ch.inputs.resourceLookups {
+				if inputs.typeURL == typeURL {
+					set[inputs.name] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(set))
+}

@@ -1,0 +1,77 @@
+package config
+
+import (
+	"maps"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// TestIncrementalCompileMatchesFreshCompile verifies that after any sequence of
+// changes, both Compile and CompileChanged produce the same result as a new
+// compiler.
+func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
+	base := loadSampleResources(t)
+	r := rand.New(rand.NewPCG(1, 2))
+	res := Resources{
+		Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+		Endpoints: maps.Clone(base.Endpoints),
+	}
+	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
+	hinted.disableLastGood, unhinted.disableLastGood = true, true
+	hinted.Compile(res)
+	unhinted.Compile(res)
+	for step := range randomCaseCount(300) {
+		typeURL := []string{TypeListener, TypeCluster, TypeEndpoint}[r.IntN(3)]
+		set, full := res.ByType(typeURL, false), base.ByType(typeURL, false)
+		names := slices.Sorted(maps.Keys(full))
+		name := names[r.IntN(len(names))]
+		switch r.IntN(3) {
+		case 0:
+			delete(set, name)
+		case 1:
+			set[name] = full[name]
+		case 2:
+			set[name] = Resource{Raw: full[name].Raw[:r.IntN(len(full[name].Raw))]}
+		}
+		a, ra := hinted.CompileChanged(res, ResourceChanges{typeURL: {name}}), hinted.Report()
+		b, rb := unhinted.Compile(res)
+		fresh := New(fakeOptions())
+		c, rc := fresh.Compile(res)
+		checkFaultsComplete(t, hinted)
+		checkFaultsComplete(t, unhinted)
+		if dumpConfig(a) != dumpConfig(c) || dumpConfig(b) != dumpConfig(c) {
+			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
+				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
+		}
+		for _, x := range []*Report{ra, rb} {
+			if x.FieldCountsByClass != rc.FieldCountsByClass || !reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) ||
+				!reflect.DeepEqual(x.FailedParts, rc.FailedParts) || !reflect.DeepEqual(x.Notes, rc.Notes) {
+				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name,
+					firstDifference(dumpReport(rc), dumpReport(x)))
+			}
+		}
+		if !slices.Equal(hinted.EDSNames(), unhinted.EDSNames()) ||
+			!slices.Equal(hinted.SecretNames(), fresh.SecretNames()) ||
+			!slices.Equal(unhinted.SecretNames(), fresh.SecretNames()) {
+			t.Fatalf("step %d: names differ", step)
+		}
+	}
+}
+
+// checkFaultsComplete verifies that [Compiler.Faults], which skips most parts,
+// includes every fault of the full report.
+func checkFaultsComplete(t *testing.T, c *Compiler) {
+	t.Helper()
+	want := *c.Report()
+	want.FieldCountsByClass, want.UnsupportedFields = supportClassCounts{}, slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
+		func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
+	if got := c.FaultReport(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
+		!slices.Equal(got.UnappliedResources, want.UnappliedResources) || !slices.Equal(got.FailedParts, want.FailedParts) ||
+		!slices.Equal(got.Notes, want.Notes) {
+		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)
+	}
+}

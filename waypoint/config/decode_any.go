@@ -1,0 +1,140 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	udpav1 "github.com/cncf/xds/go/udpa/type/v1"
+	xdsv3 "github.com/cncf/xds/go/xds/type/v3"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+
+	// A message type must be linked in to be decoded from an Any. Each package
+	// that compiles an extension imports its type. No package compiles the
+	// following types, but they are still validated and counted.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/dynamic_forward_proxy/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/stateful_session/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/formatter/cel/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/formatter/req_without_query/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/network/dns_resolver/cares/v3"
+)
+
+// typedStructTypes holds the names of the two TypedStruct messages that Envoy
+// supports.
+var typedStructTypes = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.type.v3.TypedStruct": true}
+
+// A decodedAny is the content of a protobuf Any, decoded as far as possible.
+type decodedAny struct {
+	// Type is the full name of the message. For a TypedStruct, it names the
+	// wrapped message.
+	Type string
+	// Message is nil if the type is not linked into the binary. For a
+	// TypedStruct that wraps such a type, it is a *structpb.Struct.
+	Message proto.Message
+}
+
+// An anyDecoder decodes each Any only once while a part is compiled, so that
+// the compiler and the field counter see the same messages.
+type anyDecoder struct {
+	cache map[*anypb.Any]decodedAny
+	// skipCounting holds the Anys that the field counter must skip, because
+	// their content is counted separately.
+	skippedInFieldCount map[*anypb.Any]bool
+}
+
+func newAnyDecoder() *anyDecoder {
+	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skippedInFieldCount: map[*anypb.Any]bool{}}
+}
+
+// markCounted makes the field counter skip a.
+func (d *anyDecoder) skipInFieldCount(a *anypb.Any) { d.skippedInFieldCount[a] = true }
+
+// unpack decodes a, unwrapping a TypedStruct, and caches the result. A type
+// that is not linked in is not an error; the result's Message is nil.
+func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
+	if a == nil {
+		return decodedAny{}, nil
+	}
+	if e, ok := d.cache[a]; ok {
+		return e, nil
+	}
+	e, err := decodeAny(a)
+	if err != nil {
+		return e, err
+	}
+	d.cache[a] = e
+	return e, nil
+}
+
+func decodeAny(a *anypb.Any) (decodedAny, error) {
+	e := decodedAny{Type: messageNameFromURL(a.GetTypeUrl())}
+	mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl())
+	if err != nil {
+		return e, nil //nolint:nilerr // not linked in; Message stays nil
+	}
+	m := mt.New().Interface()
+	if err := proto.Unmarshal(a.GetValue(), m); err != nil {
+		return e, fmt.Errorf("not a valid %s: %w", e.Type, err)
+	}
+	switch ts := m.(type) {
+	case *udpav1.TypedStruct:
+		return decodeTypedStruct(ts.GetTypeUrl(), ts.GetValue())
+	case *xdsv3.TypedStruct:
+		return decodeTypedStruct(ts.GetTypeUrl(), ts.GetValue())
+	}
+	e.Message = m
+	return e, nil
+}
+
+// decodeTypedStruct converts the value of a TypedStruct into the message type
+// that typeURL names, as Envoy does. It keeps the Struct if the type is not
+// linked in. It also keeps the Struct for types that fields.txt lists as
+// structs, so that the meaning of a configuration does not depend on which
+// packages are linked in.
+func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
+	e := decodedAny{Type: messageNameFromURL(typeURL)}
+	if value == nil {
+		value = &structpb.Struct{}
+	}
+	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
+	if err != nil || typedStructTypes[e.Type] || xdsfields.Load().ListedMessages["struct:"+e.Type] {
+		e.Message = value
+		return e, nil //nolint:nilerr // keep the Struct
+	}
+	j, err := protojson.Marshal(value)
+	if err != nil {
+		return e, fmt.Errorf("TypedStruct of %s: %w", e.Type, err)
+	}
+	m := mt.New().Interface()
+	if err := protojson.Unmarshal(j, m); err != nil {
+		return e, fmt.Errorf("TypedStruct of %s: %w", e.Type, err)
+	}
+	e.Message = m
+	return e, nil
+}
+
+// typeName returns the message name of a type URL.
+func messageNameFromURL(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
+
+// decodeAs decodes a, which must contain a T. If a is nil, it returns want,
+// which should be an empty message.
+func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
+	if a == nil {
+		return want, nil
+	}
+	e, err := d.unpack(a)
+	if err != nil {
+		return want, err
+	}
+	m, ok := e.Message.(T)
+	if !ok {
+		return want, fmt.Errorf("unexpected type %s, expected %s", e.Type, want.ProtoReflect().Descriptor().FullName())
+	}
+	return m, nil
+}

@@ -1,0 +1,151 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/withmatcher"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	xdsv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
+	actionv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/matcher/action/v3"
+	compositev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/composite/v3"
+	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+)
+
+const (
+	typeComposite = "envoy.extensions.filters.http.composite.v3.Composite"
+
+	// wrappedFilterPrefix precedes the type of a filter in filterTypes if the
+	// filter is inside an ExtensionWithMatcher.
+	wrappedFilterPrefix = "\x00wrapped "
+)
+
+// compileWithMatcher compiles the ExtensionWithMatcher m into an HTTP filter
+// with the given name.
+func (c *chainCompiler) compileWithMatcher(
+	name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager,
+) (filter.HTTP, error) {
+	packed := m.GetExtensionConfig().GetTypedConfig()
+	e, err := c.unpack(packed)
+	if err != nil {
+		return nil, fmt.Errorf("extension_config: %w", err)
+	}
+	f := &withmatcher.Filter{Named: filter.Named(name)}
+	if e.Type != typeComposite {
+		if f.Default.Filters, err = c.appendInnerFilter(nil, name, packed, h); err != nil {
+			return nil, fmt.Errorf("extension_config: %w", err)
+		}
+	}
+	tree := m.GetXdsMatcher()
+	if old := m.GetMatcher(); tree == nil && old != nil { //nolint:staticcheck // Deprecated, but still in use.
+		tree = new(xdsv3.Matcher)
+		if err := withmatcher.ConvertMatcher(old, tree); err != nil {
+			return nil, fmt.Errorf("matcher: %w", err)
+		}
+	}
+	if tree != nil {
+		if f.Matcher, err = c.compileFilterMatcher(name, e.Type, tree, h); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// filterTypeEntry returns the value to store in filterTypes for a filter with
+// configuration e.
+func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
+	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
+	if !ok {
+		return e.Type
+	}
+	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
+	return wrappedFilterPrefix + inner.Type
+}
+
+// compileRouteMatcher compiles the matcher with which a route overrides the
+// matcher of the named filter.
+func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+	innerType, ok := strings.CutPrefix(c.filterTypes[name], wrappedFilterPrefix)
+	if !ok {
+		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
+	}
+	if m.GetXdsMatcher() == nil {
+		return filter.RouteToggle(true), nil
+	}
+	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.result.HTTP)
+}
+
+// compileFilterMatcher compiles the matcher for a wrapped filter of the given
+// type.
+func (c *chainCompiler) compileFilterMatcher(
+	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
+) (*withmatcher.Matcher, error) {
+	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
+		e, err := c.unpack(config)
+		if err != nil {
+			return nil, err
+		}
+		switch action := e.Message.(type) {
+		case *actionv3.SkipFilter:
+			return &withmatcher.Action{}, nil
+		case *compositev3.ExecuteFilterAction:
+			if innerType != typeComposite {
+				return nil, errors.New("ExecuteFilterAction requires the composite filter")
+			}
+			return c.compileExecuteAction(name, action, h)
+		}
+		return nil, unsupportedTypeError(e)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("xds_matcher: %w", err)
+	}
+	return m, nil
+}
+
+// compileExecuteAction compiles the filters that a composite filter delegates
+// to.
+func (c *chainCompiler) compileExecuteAction(
+	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
+) (*withmatcher.Action, error) {
+	c.extraMessages = append(c.extraMessages, m) // the field counter skips matchers
+	configs := m.GetFilterChain().GetTypedConfig()
+	if len(configs) == 0 {
+		configs = append(configs, m.GetTypedConfig())
+	}
+	action := new(withmatcher.Action)
+	if p := m.GetSamplePercent(); p != nil {
+		numerator, denominator := xdsvalue.Fraction(p.GetDefaultValue())
+		action.UnsampledFraction = 1 - float64(numerator)/float64(denominator)
+	}
+	for _, config := range configs {
+		var err error
+		if action.Filters, err = c.appendInnerFilter(action.Filters, name, config.GetTypedConfig(), h); err != nil {
+			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
+		}
+	}
+	return action, nil
+}
+
+// appendInnerFilter compiles a filter inside an ExtensionWithMatcher and
+// appends it to list, unless it has no effect.
+func (c *chainCompiler) appendInnerFilter(
+	list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager,
+) ([]filter.HTTP, error) {
+	e, f, err := c.compileHTTPFilter(name, packed, h)
+	switch e.Message.(type) {
+	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:
+		return nil, fmt.Errorf("%s is not supported inside ExtensionWithMatcher", e.Type)
+	}
+	if err != nil || f == nil {
+		return list, err
+	}
+	c.addFilterNotes(fmt.Sprintf("http_filters %q", name), f)
+	return append(list, f), nil
+}

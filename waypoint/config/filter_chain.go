@@ -1,0 +1,307 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	snidynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+)
+
+// A compiledChain is a compiled filter chain, together with the state needed to
+// reuse it and to report on it.
+type compiledChain struct {
+	// The first fields are read for each of up to 10,000 chains on every push,
+	// so they are kept adjacent.
+
+	listener  *compiledListener // the newest listener that contains the chain
+	raw       []byte
+	inputs    compileInputs // the ECDS and RDS resources it uses
+	result    *compiled.Chain
+	hasFaults bool // see [partStatus.hasFaults]
+
+	name             string
+	tls              *compiled.ServerTLS
+	isDefault        bool // default_filter_chain
+	hasChainMatch    bool // filter_chain_match is set
+	failedValidation bool // rejected by a Checker
+	secrets          []SecretRef
+	// clusters lists the destination clusters that the chain's configuration
+	// names.
+	clusterNames     []string
+	fieldUsage       []*fieldUsage
+	notes            []string
+	routeErr         error                      // non-nil if some routes fail closed
+	lastGoodRoutes   *lastGoodRoutes            // set if its newest routes are invalid
+	everServed       bool                       // an earlier version did not fail closed
+	pendingResources []compiled.PendingResource // referenced but not yet received
+	warming          *chainWarmingState         // non-nil while it waits for pendingResources
+}
+
+// A chainCompiler holds the state for compiling one filter chain.
+type chainCompiler struct {
+	*anyDecoder
+	dependencies *dependencyRecorder
+	chain        *compiledChain
+	errs         []error
+	// extraMessages holds messages from other resources whose fields are
+	// counted as part of this chain.
+	extraMessages []proto.Message
+	// sniPort is the port of the sni_dynamic_forward_proxy filter, or 0 if the
+	// chain has none.
+	sniPort uint16
+	// filterTypes maps the name of each HTTP filter to its configuration type,
+	// for compiling per-route configuration.
+	filterTypes map[string]string
+	// disabledFilters names the filters that run only where a route enables
+	// them. toggledFilters names the filters that some route enables or
+	// disables.
+	disabledFilters     []string
+	routeToggledFilters map[string]bool
+	// planEntries has one element for each compiled HTTP filter.
+	recheckPlanEntries []recheckPlanEntry
+	// perRouteNames holds the names of the filters that a route configures.
+	perRouteFilterNames map[string]bool
+}
+
+func (c *chainCompiler) addError(format string, args ...any) {
+	c.errs = append(c.errs, fmt.Errorf(format, args...))
+}
+
+func (c *chainCompiler) addNote(format string, args ...any) {
+	c.chain.notes = append(c.chain.notes, fmt.Sprintf(format, args...))
+}
+
+// compileRawChain decodes and compiles the serialized filter chain f. The chain
+// fails closed if it is malformed or a Checker rejected it.
+func (g *resourceGraph) compileRawChain(f *rawChain) *compiledChain {
+	fc, err := decodeChain(f.message())
+	if err != nil {
+		name := string(chainName(f.message()))
+		return &compiledChain{name: name, raw: f.message(), result: newFailedChain(name, err)}
+	}
+	ch := g.compileChain(fc)
+	ch.raw = f.message()
+	if f.validationErr != nil {
+		ch.failedValidation = true
+		ch.failClosed(f.validationErr)
+	}
+	return ch
+}
+
+// compileChain compiles the filter chain fc. Any error is recorded in the
+// result's ConfigErr, which makes the chain fail closed.
+func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain {
+	c := &chainCompiler{
+		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: g},
+		chain: &compiledChain{name: fc.GetName(), result: &compiled.Chain{Name: fc.GetName()}},
+	}
+	c.chain.hasChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
+	var err error
+	c.chain.tls, c.chain.secrets, err = c.compileDownstreamTLS(fc.GetTransportSocket())
+	if err != nil {
+		c.errs = append(c.errs, err)
+	}
+	if fc.GetUseProxyProto().GetValue() { //nolint:staticcheck // deprecated, but unsafe to ignore
+		c.addError("use_proxy_proto is not supported")
+	}
+	c.compileNetworkFilters(fc.GetFilters())
+	c.chain.inputs = c.dependencies.inputs
+	c.chain.fieldUsage = append(c.chain.fieldUsage, g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessages, fc)...))
+	if err := errors.Join(append(c.errs, failClosedError(c.chain.fieldUsage...))...); err != nil {
+		c.chain.failClosed(err)
+	}
+	return c.chain
+}
+
+// failClosed marks a newly compiled chain as failed with err. It also removes
+// the filters, routes and TCP proxy, so that a caller that forgets to check
+// ConfigErr cannot serve traffic with an incomplete chain. The HTTP manager
+// remains, so that the proxy can respond with 500 instead of closing the
+// connection.
+func (c *compiledChain) failClosed(err error) {
+	c.result.ConfigErr, c.result.TCP, c.result.NetworkFilters, c.result.NetworkPlan = err, nil, nil, nil
+	// The manager is this chain's own copy; see [chainCompiler.compileManager].
+	if h := c.result.HTTP; h != nil {
+		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil
+	}
+}
+
+func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
+	if len(fs) == 0 {
+		c.addError("filters: must not be empty")
+		return
+	}
+	for i, f := range fs {
+		where := fmt.Sprintf("filters[%d] %q", i, f.GetName())
+		if err := c.compileFilter(f, where, i == len(fs)-1); err != nil {
+			c.addError("%s: %w", where, err)
+		}
+	}
+	c.checkProtocolMetadataUse(fs)
+	if c.chain.result.HTTP == nil && c.chain.result.TCP == nil && len(c.errs) == 0 {
+		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
+	}
+	for _, n := range c.chain.result.NetworkFilters {
+		if _, sessions := n.(filter.TCPOnlyFilter); sessions && c.chain.result.HTTP != nil {
+			c.addError("filter %s is only supported before tcp_proxy", n.Name())
+		}
+	}
+}
+
+// checkMetadataReaders fails the chain if a filter depends on the dynamic
+// metadata of a protocol filter. gowaypoint does not parse those protocols, so
+// a DENY rule on that metadata would never match.
+func (c *chainCompiler) checkProtocolMetadataUse(fs []*listenerv3.Filter) {
+	for i, f := range fs {
+		var namespace string
+		switch messageNameFromURL(f.GetTypedConfig().GetTypeUrl()) {
+		case "envoy.extensions.filters.network.zookeeper_proxy.v3.ZooKeeperProxy":
+			namespace = "envoy.filters.network.zookeeper_proxy"
+		case "envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy":
+			namespace = "envoy.filters.network.mongo_proxy"
+		default:
+			continue
+		}
+		// The terminal filter only logs metadata.
+		for _, later := range fs[i+1 : max(len(fs)-1, i+1)] {
+			if bytes.Contains(later.GetTypedConfig().GetValue(), []byte(namespace)) {
+				c.addError("filter %q reads the metadata of %s, which is not supported", later.GetName(), namespace)
+			}
+		}
+	}
+}
+
+// compileFilter compiles the network filter f. where locates f in messages, and
+// last is true if f is the chain's last filter.
+func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
+	packed, err := c.resolveFilterConfig(f.GetName(), f.GetTypedConfig(), f.GetConfigDiscovery())
+	if err != nil {
+		return err
+	}
+	terminal := func(compile func()) error {
+		if !last {
+			return errors.New("a terminal filter must be last in the chain")
+		}
+		compile()
+		return nil
+	}
+	if messageNameFromURL(packed.GetTypeUrl()) == typeHCM {
+		c.skipInFieldCount(packed)
+		return terminal(func() { c.compileHCM(packed.GetValue()) })
+	}
+	e, err := c.unpack(packed)
+	if err != nil {
+		return err
+	}
+	switch m := e.Message.(type) {
+	case *hcmv3.HttpConnectionManager: // was wrapped in a TypedStruct
+		raw, err := proto.Marshal(m)
+		if err != nil {
+			return err
+		}
+		c.skipInFieldCount(packed)
+		return terminal(func() { c.compileHCM(raw) })
+	case *tcpv3.TcpProxy:
+		return terminal(func() { c.compileTCPProxy(m) })
+	case *snidynamicv3.FilterConfig:
+		return c.compileSNIForwardProxy(m)
+	}
+	return c.compileNetworkFilter(f.GetName(), where, e, packed)
+}
+
+// compileNetworkFilter compiles a non-terminal network filter and appends it to
+// the chain.
+func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
+	k := c.dependencies.opt.Filters.Network[e.Type]
+	if k.New == nil && canSkipFilter(e.Type) {
+		return nil
+	}
+	if k.New == nil {
+		return unsupportedTypeError(e)
+	}
+	n, err := k.New(name, e.Message)
+	if err != nil || n == nil {
+		return err
+	}
+	c.addFilterNotes(where, n)
+	c.chain.result.NetworkFilters = append(c.chain.result.NetworkFilters, n)
+	if entry := newRecheckPlanEntry(n, e, packed); entry.role != rolePassive || entry.policy != nil {
+		if c.chain.result.NetworkPlan == nil {
+			c.chain.result.NetworkPlan = new(recheck.FilterPlan)
+		}
+		entry.addToPlan(c.chain.result.NetworkPlan)
+	}
+	if r, ok := n.(filter.ServerNameReader); ok && r.ReadsServerName() {
+		c.chain.result.ReadsServerName = true
+	}
+	return nil
+}
+
+// defaultTCPIdleTimeout is Envoy's default for tcp_proxy.idle_timeout.
+const defaultTCPIdleTimeout = defaultUpstreamIdleTimeout
+
+func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
+	out := &compiled.TCPProxy{
+		IdleTimeout: xdsvalue.DurationOr(m.GetIdleTimeout(), defaultTCPIdleTimeout),
+		MaxDuration: m.GetMaxDownstreamConnectionDuration().AsDuration(),
+	}
+	switch s := m.GetClusterSpecifier().(type) {
+	case *tcpv3.TcpProxy_Cluster:
+		out.Clusters = []compiled.WeightedCluster{{Name: s.Cluster, Weight: 1}}
+	case *tcpv3.TcpProxy_WeightedClusters:
+		for i, w := range s.WeightedClusters.GetClusters() {
+			if w.GetMetadataMatch() != nil {
+				c.addError("tcp_proxy: weighted_clusters.clusters[%d].metadata_match is not supported", i)
+			}
+			if w.GetWeight() > 0 {
+				out.Clusters = append(out.Clusters, compiled.WeightedCluster{Name: w.GetName(), Weight: w.GetWeight()})
+			}
+		}
+	default:
+		c.addError("tcp_proxy: cluster or weighted_clusters is required")
+	}
+	for _, w := range out.Clusters {
+		c.chain.clusterNames = append(c.chain.clusterNames, w.Name)
+		out.TotalWeight += w.Weight
+	}
+	out.SNIPort = c.sniPort
+	out.ConnectAttempts = int(xdsvalue.ValueOr(m.GetMaxConnectAttempts(), 1))
+	for _, h := range m.GetHashPolicy() {
+		if h.GetSourceIp() != nil {
+			out.HashSourceIP = true
+		} else {
+			c.addError("tcp_proxy: hash_policy: only source_ip is supported")
+		}
+	}
+	if t := m.GetTunnelingConfig(); t != nil {
+		out.Tunnel = &compiled.ConnectRequest{Authority: t.GetHostname(), UsePost: t.GetUsePost()}
+		if strings.Contains(t.GetHostname(), "%") || t.GetPostPath() != "" {
+			c.addError("tcp_proxy: tunneling_config: post_path and format operators in hostname are not supported " +
+				"for a Service")
+		}
+		if len(t.GetHeadersToAdd()) > 0 {
+			c.addError("tcp_proxy: tunneling_config.headers_to_add is only supported on internal listeners that " +
+				"forward to a tunnel")
+		}
+	}
+	logs, notes, err := c.dependencies.opt.compileAccessLogs(m.GetAccessLog())
+	if err != nil {
+		c.addError("tcp_proxy: access_log: %w", err)
+	}
+	c.chain.notes = append(c.chain.notes, notes...)
+	out.AccessLogs, out.LogDetails = logs, filter.WantedDetails(logs)
+	c.chain.result.TCP = out
+}

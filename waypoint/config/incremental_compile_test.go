@@ -1,0 +1,206 @@
+package config
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+)
+
+const helloPort5000Name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
+
+// editResource decodes the named resource of set, applies change, and stores
+// the result in set.
+func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, into T, change func(T)) {
+	t.Helper()
+	if err := proto.Unmarshal(set[name].Raw, into); err != nil {
+		t.Fatal(err)
+	}
+	change(into)
+	raw, err := proto.Marshal(into)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set[name] = Resource{Raw: raw}
+}
+
+func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
+	out := map[string]*compiled.Chain{}
+	p.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, m *compiled.PortMatch) {
+		for _, leaf := range m.Ports {
+			for _, c := range []*compiled.Chain{leaf.Chain, leaf.H2C, leaf.Default} {
+				if c != nil {
+					out[c.Name] = c
+				}
+			}
+		}
+	})
+	return out
+}
+
+// TestPushRecompilesOnlyAffectedParts verifies that a push recompiles the parts
+// that it affects, and that all other parts keep their pointers.
+func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
+	const service7000, service9000 = "inbound-vip|7000|http|helloworld.default.svc.cluster.local",
+		"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+	for _, push := range []struct {
+		desc       string
+		typeURL    string
+		name       string
+		change     func(ResourceSet)
+		recompiled []string
+	}{
+		{"a service has an endpoint less", TypeEndpoint, helloPort5000Name, func(s ResourceSet) {
+			editResource(t, s, helloPort5000Name, &endpointv3.ClusterLoadAssignment{},
+				func(m *endpointv3.ClusterLoadAssignment) {
+					m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
+				})
+		}, []string{"cluster " + helloPort5000Name}},
+		{"a service has another connect timeout", TypeCluster, helloPort5000Name, func(s ResourceSet) {
+			editResource(t, s, helloPort5000Name, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+				m.ConnectTimeout = durationpb.New(time.Minute)
+			})
+		}, []string{"cluster " + helloPort5000Name}},
+		{"a filter of a service has another name", TypeListener, "main_internal", func(s ResourceSet) {
+			editResource(t, s, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+				for _, fc := range l.FilterChains {
+					if fc.GetName() == helloPort5000Name {
+						fc.Filters[0].Name = "renamed"
+					}
+				}
+			})
+		}, []string{"chain " + helloPort5000Name, "cluster main_internal"}}, // The cluster refers to the listener.
+		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s ResourceSet) {
+			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+				m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009
+			})
+		}, []string{
+			"cluster connect_originate", "cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000,
+			"cluster " + service9000,
+		}},
+		{"tunnels begin in another way", TypeListener, "connect_originate", func(s ResourceSet) {
+			editResource(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+				l.FilterChains[0].Filters[0].Name = "x"
+			})
+		}, []string{"cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000, "cluster " + service9000}},
+		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s ResourceSet) {
+			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+				l.FilterChains[0].Filters[0].Name = "x"
+			})
+		}, []string{"listener connect_terminate"}},
+		{"a service goes", TypeCluster, helloPort5000Name, func(s ResourceSet) { delete(s, helloPort5000Name) }, nil},
+		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
+			for name, r := range s {
+				s[name] = Resource{Raw: slices.Clone(r.Raw)}
+			}
+		}, nil},
+	} {
+		for _, hinted := range []bool{true, false} {
+			c, res := New(fakeOptions()), loadSampleResources(t)
+			before, _ := c.Compile(res)
+			was := dumpConfig(before)
+			push.change(res.ByType(push.typeURL, false))
+			var now *compiled.Config
+			if hinted {
+				now = c.CompileChanged(res, ResourceChanges{push.typeURL: {push.name}})
+			} else {
+				now, _ = c.Compile(res)
+			}
+			if got := recompiledParts(before, now); !slices.Equal(got, push.recompiled) {
+				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
+			}
+			if now.Version != before.Version+1 || dumpConfig(before) != was {
+				t.Errorf("%s: the Program before has changed, or has the same version", push.desc)
+			}
+			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
+				t.Errorf("%s: it is not what the resources say:\n%s", push.desc,
+					firstDifference(dumpConfig(want), dumpConfig(now)))
+			}
+		}
+	}
+}
+
+// recompiledParts returns the names of the parts of b that have different
+// pointers in a.
+func recompiledParts(a, b *compiled.Config) []string {
+	var out []string
+	old, now := chainsByName(a), chainsByName(b)
+	for name := range now {
+		if old[name] != now[name] {
+			out = append(out, "chain "+name)
+		}
+	}
+	for name, c := range b.Clusters {
+		if a.Clusters[name] != c {
+			out = append(out, "cluster "+name)
+		}
+	}
+	for i, l := range b.Listeners {
+		if a.Listeners[i] != l {
+			out = append(out, "listener "+l.Name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+func TestClusterWarmsWithAssignment(t *testing.T) {
+	c := New(fakeOptions())
+	res := loadSampleResources(t)
+	cla := res.Endpoints[helloPort5000Name]
+	delete(res.Endpoints, helloPort5000Name)
+	p, _ := c.Compile(res)
+	if p.Clusters[helloPort5000Name].Warm {
+		t.Error("warm without endpoints")
+	}
+	res.Endpoints[helloPort5000Name] = cla
+	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 2 {
+		t.Error("not warm with endpoints")
+	}
+	res.Endpoints[helloPort5000Name] = Resource{Raw: []byte{}} // sent instead of a removal
+	if p, _ = c.Compile(res); !p.Clusters[helloPort5000Name].Warm || len(p.Clusters[helloPort5000Name].Endpoints) != 0 {
+		t.Error("an empty assignment is one")
+	}
+}
+
+func TestRemovedResourcesAreForgotten(t *testing.T) {
+	c := New(fakeOptions())
+	res := loadSampleResources(t)
+	c.Compile(res)
+	delete(res.Clusters, helloPort5000Name)
+	delete(res.Listeners, "connect_originate")
+	p, _ := c.Compile(res)
+	if p.Clusters[helloPort5000Name] != nil || slices.Contains(c.EDSNames(), helloPort5000Name) {
+		t.Error("the cluster is still there")
+	}
+	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
+		nil || len(ep.Hops) > 0 {
+		t.Error("the endpoint still has a way")
+	}
+	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {
+		t.Error("something is left")
+	}
+}
+
+func TestSubscriptionNames(t *testing.T) {
+	c := New(fakeOptions())
+	c.Compile(loadSampleResources(t))
+	if n := c.EDSNames(); len(n) != 5 {
+		t.Errorf("EDS names %v", n)
+	}
+	if n := c.SecretNames(); !slices.Equal(n, []SecretRef{{"ROOTCA", false}, {"default", false}}) {
+		t.Errorf("secrets %v", n)
+	}
+	if len(c.ECDSNames())+len(c.RDSNames()) != 0 {
+		t.Error("istiod asks for no ECDS and RDS here")
+	}
+}

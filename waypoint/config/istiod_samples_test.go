@@ -1,0 +1,26 @@
+package config
+
+import (
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+func TestSamplesCompileCompletely(t *testing.T) {
+	p, rep := New(fakeOptions()).Compile(loadSampleResources(t))
+	for _, r := range rep.FailedParts {
+		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
+	}
+	for _, e := range rep.UnsupportedFields {
+		if e.Class > xdsfields.Inert {
+			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.ExampleValue, e.Reason)
+		}
+	}
+	for _, n := range rep.Notes {
+		t.Errorf("note: %s: %s", n.Resource, n.Text)
+	}
+	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
+		t.Fatalf("listeners: %+v", p.Listeners)
+	}
+	t.Logf("%d honoured, %d inert", rep.FieldCountsByClass[xdsfields.Supported], rep.FieldCountsByClass[xdsfields.Inert])
+}

@@ -1,0 +1,226 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+)
+
+// The assignment of a Service with 10,000 endpoints is 3 MB, and istiod resends
+// all of it when one endpoint changes. A large assignment is therefore split
+// into serialized endpoints, and only new endpoints are decoded.
+
+// largeAssignmentBytes is the size from which splitting an assignment pays off,
+// about 25 endpoints. A test raises it to compare the two code paths.
+var largeAssignmentBytes = 8 << 10
+
+var (
+	localitiesFieldNumber  = fieldNumbers(&endpointv3.ClusterLoadAssignment{}, "endpoints")[0]
+	lbEndpointsFieldNumber = fieldNumbers(&endpointv3.LocalityLbEndpoints{}, "lb_endpoints")[0]
+	metadataFieldNumber    = fieldNumbers(&endpointv3.LbEndpoint{}, "metadata")
+	lbEndpointDescriptor   = (&endpointv3.LbEndpoint{}).ProtoReflect().Descriptor()
+)
+
+// A lazyAssignment is a ClusterLoadAssignment whose endpoints have not been
+// decoded. In the embedded message, each locality that has endpoints holds one
+// empty placeholder instead.
+type lazyLoadAssignment struct {
+	*endpointv3.ClusterLoadAssignment
+	endpoints []rawEndpoint
+}
+
+// A rawEndpoint is a serialized LbEndpoint of a [lazyAssignment].
+type rawEndpoint struct {
+	raw           []byte
+	localityIndex int
+	digest        contentDigest // covers the endpoint and its locality
+}
+
+func splitAssignment(raw []byte) (*lazyLoadAssignment, error) {
+	a := &lazyLoadAssignment{}
+	var localities []*endpointv3.LocalityLbEndpoints
+	var inner error
+	var splitter fieldSplitter
+	var digestInput []byte
+	rest, err := extractFields(raw, localitiesFieldNumber, func(_, value []byte) {
+		first := len(a.endpoints)
+		rest, err := extractFields(value, lbEndpointsFieldNumber, func(_, ep []byte) {
+			a.endpoints = append(a.endpoints, rawEndpoint{raw: ep, localityIndex: len(localities)})
+		})
+		loc := &endpointv3.LocalityLbEndpoints{}
+		inner = cmp.Or(inner, err, proto.Unmarshal(rest, loc))
+		if len(a.endpoints) > first {
+			loc.LbEndpoints = []*endpointv3.LbEndpoint{{}}
+		}
+		localities = append(localities, loc)
+		for i := range a.endpoints[first:] {
+			ep := &a.endpoints[first+i]
+			// Only metadata contains maps.
+			metadata, others, err := splitter.split(ep.raw, metadataFieldNumber)
+			inner = cmp.Or(inner, err)
+			digestInput = appendWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
+				lbEndpointDescriptor)
+			ep.digest = computeDigest(digestInput)
+		}
+	})
+	a.ClusterLoadAssignment = &endpointv3.ClusterLoadAssignment{}
+	err = cmp.Or(err, inner, proto.Unmarshal(rest, a.ClusterLoadAssignment))
+	a.Endpoints = localities
+	return a, err
+}
+
+// appendWithSortedMaps appends the serialized message raw, of type m, to out
+// with the entries of its maps sorted. istiod serializes map entries in a
+// different order each time.
+func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
+	var entries [][2]int // spans in out of the current map's entries
+	var mapField protowire.Number
+	for len(raw) > 0 {
+		number, kind, tag := protowire.ConsumeTag(raw)
+		length := protowire.ConsumeFieldValue(number, kind, raw[max(tag, 0):])
+		if tag < 0 || length < 0 { // malformed; the decoder reports it
+			return append(out, raw...)
+		}
+		field := raw[:tag+length]
+		raw = raw[tag+length:]
+		fd := m.Fields().ByNumber(number)
+		if kind != protowire.BytesType || fd == nil || fd.Message() == nil {
+			out = append(out, field...)
+			continue
+		}
+		value, _ := protowire.ConsumeBytes(field[tag:])
+		start := len(out)
+		out = append(out, field[:len(field)-len(value)]...)
+		out = appendWithSortedMaps(out, value, fd.Message())
+		if !fd.IsMap() {
+			continue
+		}
+		if number != mapField {
+			entries, mapField = entries[:0], number
+		}
+		entries = append(entries, [2]int{start, len(out)})
+		if next, _, n := protowire.ConsumeTag(raw); len(entries) > 1 && (n < 0 || next != number) {
+			sortByteRanges(out, entries)
+		}
+	}
+	return out
+}
+
+// sortSpans sorts the adjacent byte ranges of b that parts lists, in place.
+func sortByteRanges(b []byte, parts [][2]int) {
+	from := parts[0][0]
+	var memory [1024]byte
+	original := append(memory[:0], b[from:]...)
+	part := func(p [2]int) []byte { return original[p[0]-from : p[1]-from] }
+	slices.SortFunc(parts, func(x, y [2]int) int { return bytes.Compare(part(x), part(y)) })
+	b = b[:from]
+	for _, p := range parts {
+		b = append(b, part(p)...)
+	}
+}
+
+// takeAssignment returns the resource as a [lazyAssignment] for the compiler.
+// The first call takes over the one that a Checker produced, if any. Later
+// calls split the resource again, as with [Resource.takeListener].
+func (r Resource) takeAssignment() (*lazyLoadAssignment, error) {
+	if r.splitAssignment != nil && r.splitAssignment.endpoints != nil {
+		a := *r.splitAssignment
+		*r.splitAssignment = lazyLoadAssignment{}
+		return &a, nil
+	}
+	return splitAssignment(r.Raw)
+}
+
+// checkAssignment validates the ClusterLoadAssignment in raw and records
+// problems in v. If the assignment is large and valid, checkAssignment returns
+// it in split form.
+func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyLoadAssignment, error) {
+	if len(raw) >= largeAssignmentBytes {
+		if a, err := splitAssignment(raw); err == nil && c.isValidAssignment(name, a) {
+			return a, nil
+		}
+	}
+	// Validate the whole message to get precise error messages.
+	return nil, c.checkMessage(v, TypeEndpoint, name, raw)
+}
+
+func (c *Checker) isValidAssignment(name string, a *lazyLoadAssignment) bool {
+	v := &validator{needsWalkByType: c.needsWalkByType}
+	v.checkResource(name, a.ClusterLoadAssignment)
+	for _, s := range a.endpoints {
+		h := c.hash(hashKindEndpoint, s.digest[:])
+		if c.isKnownValid(h) {
+			continue
+		}
+		ep := &endpointv3.LbEndpoint{}
+		if proto.Unmarshal(s.raw, ep) != nil {
+			return false
+		}
+		v.checkEndpoint(func() string { return "" }, ep, false)
+		v.checkMessage(ep)
+		if len(v.errs) > 0 {
+			return false
+		}
+		c.markValid(h)
+	}
+	return len(v.errs) == 0
+}
+
+// A compiledEndpoint is the cached result of compiling one endpoint of a large
+// assignment.
+type compiledEndpoint struct {
+	result     *compiled.Endpoint // nil if an earlier endpoint has the same address
+	fieldUsage *fieldUsage
+}
+
+// compileLargeAssignment fills out with the endpoints of a, as
+// [clusterBase.compileEndpoints] does for a small assignment. It reuses the
+// endpoints of the previous assignment if the cluster and the internal
+// listeners they refer to are unchanged. It returns the field usage of the
+// whole assignment.
+func (g *resourceGraph) compileLargeAssignment(
+	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
+) (*fieldUsage, error) {
+	before := c.endpointCache
+	if !g.listenerTargetsUnchanged(&c.inputs) {
+		before = nil
+	}
+	c.endpointCache = make(map[contentDigest]compiledEndpoint, len(a.endpoints))
+	usages := make([]*fieldUsage, 0, len(a.endpoints)+1)
+	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
+	list := endpointBuilder{
+		base: c.base, cluster: out, dependencies: from, seenKeys: make(map[string]bool, len(a.endpoints)),
+		hasSingleEndpoint: len(a.endpoints) == 1,
+	}
+	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
+	for _, s := range a.endpoints {
+		entry := before[s.digest]
+		if entry.result != nil {
+			list.addCached(entry.result)
+		} else {
+			lb := &endpointv3.LbEndpoint{}
+			if err := proto.Unmarshal(s.raw, lb); err != nil {
+				return nil, err
+			}
+			entry = compiledEndpoint{
+				list.add(a.Endpoints[s.localityIndex], lb), g.fieldCounter.countFields(newAnyDecoder(), lb),
+			}
+		}
+		c.endpointCache[s.digest], usages = entry, append(usages, entry.fieldUsage)
+	}
+	if before != nil {
+		for _, t := range c.inputs.listenerLookups {
+			from.lookupListener(t.listenerName)
+		}
+	}
+	list.sortByPriority()
+	return sumFieldUsage(usages), nil
+}

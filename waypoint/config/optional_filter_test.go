@@ -1,0 +1,98 @@
+package config
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
+	// fields.txt lists its configuration.
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+
+	xdstype "github.com/cncf/xds/go/udpa/type/v1"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+func mustAny(t *testing.T, m proto.Message) *anypb.Any {
+	t.Helper()
+	a, err := anypb.New(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// emptyTypedStruct returns an empty TypedStruct configuration of the named
+// type.
+func emptyTypedStruct(t *testing.T, name string) *anypb.Any {
+	t.Helper()
+	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
+}
+
+func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
+	t.Helper()
+	hcm := &hcmv3.HttpConnectionManager{
+		StatPrefix:     "x",
+		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{Name: "r"}},
+		HttpFilters: append(fs, &hcmv3.HttpFilter{Name: "router",
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustAny(t, &routerv3.Router{})}}),
+	}
+	opt := fakeOptions()
+	opt.Filters = builtin.Registry(builtin.Dependencies{Stats: &metrics.Stats{}, Mesh: &metrics.Mesh{},
+		Peer: func(netip.Addr) *telemetry.Peer { return nil }})
+	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c", Filters: []*listenerv3.Filter{
+		{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})
+	return ch.result.ConfigErr
+}
+
+// TestOptionalUnsupportedFilterFailsClosed verifies that an unimplemented
+// filter makes its chain fail closed even with is_optional, because the filter
+// might deny requests.
+func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
+	if err := chainErrorForFilters(t); err != nil {
+		t.Fatal(err)
+	}
+	types := []string{"example.com.unknown.Filter"}
+	for name, r := range xdsfields.Load().TypeRules {
+		if r.Class == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
+			types = append(types, name)
+		}
+	}
+	for _, name := range types {
+		err := chainErrorForFilters(t, &hcmv3.HttpFilter{
+			Name: "f", IsOptional: true,
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, name)},
+		})
+		if err == nil || !strings.Contains(err.Error(), name+" is not supported") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	inert := "envoy.extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig"
+	if err := chainErrorForFilters(t, &hcmv3.HttpFilter{Name: "f",
+		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, inert)}}); err != nil {
+		t.Errorf("%s: %v", inert, err)
+	}
+}
+
+// TestFailClosedTypesAreNotBuiltIn verifies that no built-in filter is listed
+// in fields.txt as an entirely unsupported type.
+func TestFailClosedTypesAreNotBuiltIn(t *testing.T) {
+	r := builtin.Registry(builtin.Dependencies{})
+	for name, line := range xdsfields.Load().TypeRules {
+		_, http := r.HTTP[name]
+		_, network := r.Network[name]
+		if (http || network) && line.Class == xdsfields.FailClosed {
+			t.Errorf("%s is built in by now: replace its line by one per field", name)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPrevIndexFindsPartsInAnyOrder(t *testing.T) {
+	const before = "abcdefghijkl"
+	for now, wantMap := range map[string]bool{
+		// Unchanged, added, removed.
+		"abcdefghijkl": false, "abcXdefghijklY": false, "bcdfghijk": false,
+		"lkjihgfedcba": true, "UVWXYZabc": true,
+	} {
+		e := prevVersionIndex[string]{keyOf: func(s *string) string { return *s }}
+		for _, c := range before {
+			part := string(c)
+			e.elements = append(e.elements, &part)
+		}
+		for _, c := range now {
+			if got := e.find([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
+				got != nil && *got != string(c) {
+				t.Errorf("%s: %c is found as %v", now, c, got)
+			}
+		}
+		if (e.positionByKey != nil) != wantMap {
+			t.Errorf("%s: a map is made: %v", now, !wantMap)
+		}
+	}
+}

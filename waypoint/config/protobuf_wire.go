@@ -1,0 +1,93 @@
+package config
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Configuration that many resources have in common is recognized by its bytes,
+// without decoding it each time. A message is split into the fields that are
+// unique to it and the remaining fields, which many messages share. Any
+// concatenation of a message's serialized fields is a valid serialization, so
+// both halves decode as the original type.
+
+// A WireField is one field of a serialized protobuf message.
+type WireField struct {
+	Number protowire.Number
+	Raw    []byte // the whole field, including its tag
+	Value  []byte // nil unless it is length-delimited
+}
+
+// ForEachWireField calls f for each field of the serialized message raw, in
+// wire order. It stops at the first malformed field and returns an error.
+func ForEachWireField(raw []byte, f func(WireField)) error {
+	for len(raw) > 0 {
+		number, kind, tag := protowire.ConsumeTag(raw)
+		if tag < 0 {
+			return protowire.ParseError(tag)
+		}
+		var value []byte
+		var n int
+		if kind == protowire.BytesType {
+			value, n = protowire.ConsumeBytes(raw[tag:])
+		} else {
+			n = protowire.ConsumeFieldValue(number, kind, raw[tag:])
+		}
+		if n < 0 {
+			return protowire.ParseError(n)
+		}
+		f(WireField{number, raw[: tag+n : tag+n], value})
+		raw = raw[tag+n:]
+	}
+	return nil
+}
+
+// A fieldSplitter splits a serialized message in two. It holds the halves of
+// the last message and reuses their memory for the next one.
+type fieldSplitter struct{ selectedFields, remainingFields []byte }
+
+// split separates the fields of raw that have the given numbers from the rest,
+// preserving their order. The results are valid until the next call.
+func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
+	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
+	err = ForEachWireField(raw, func(f WireField) {
+		if slices.Contains(numbers, f.Number) {
+			c.selectedFields = append(c.selectedFields, f.Raw...)
+		} else {
+			c.remainingFields = append(c.remainingFields, f.Raw...)
+		}
+	})
+	return c.selectedFields, c.remainingFields, err
+}
+
+// extractFields calls f for each length-delimited field of raw that has the
+// given number, passing the whole field and its value. It returns the remaining
+// fields, which may alias raw.
+func extractFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
+	err = ForEachWireField(raw, func(field WireField) {
+		switch {
+		case field.Number == number && field.Value != nil:
+			f(field.Raw, field.Value)
+		case rest == nil:
+			rest = field.Raw
+		default:
+			// A field with this number but another wire type is unknown, as it
+			// is to proto.Unmarshal.
+			rest = append(rest, field.Raw...)
+		}
+	})
+	return rest, err
+}
+
+// fieldNumbers returns the numbers of the named fields of m. It panics if a
+// field does not exist, because the names are constants.
+func fieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
+	var out []protowire.Number
+	for _, n := range names {
+		out = append(out, m.ProtoReflect().Descriptor().Fields().ByName(n).Number())
+	}
+	return out
+}

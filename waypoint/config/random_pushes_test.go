@@ -1,0 +1,177 @@
+package config
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+)
+
+// TestRandomPushesMatchFreshCompile verifies that a series of pushes through
+// one Checker and one Compiler yields the same result as a new Compiler. The
+// pushes add and remove Services, and move, change, duplicate and corrupt
+// chains and ranges. For odd seeds, listeners are sent as RawFields that share
+// unchanged memory. Earlier Configs must not be modified, because they stay in
+// use for a while.
+func TestRandomPushesMatchFreshCompile(t *testing.T) {
+	for seed := range uint64(randomCaseCount(60)) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		all := generateMeshResources(t, 9)
+		in := Resources{}
+		check, c := NewChecker(), New(fakeOptions())
+		c.disableLastGood = true
+		var trail []string
+		shared := map[string][]byte{}
+		older := map[*compiled.Config]string{}
+		for push := range 6 {
+			if push > 0 {
+				trail = append(trail, applyRandomChange(t, all, r))
+			}
+			changes := ResourceChanges{}
+			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
+				want, set := all.ByType(typeURL, true), in.ByType(typeURL, true)
+				for _, name := range slices.Sorted(maps.Keys(want)) {
+					if equalBytes(want[name].Raw, set[name].Raw) && set[name].Raw != nil {
+						continue
+					}
+					received := want[name]
+					if seed%2 == 1 && typeURL == TypeListener {
+						received = splitIntoFields(received, shared)
+					}
+					accepted, problems := check.Accept(typeURL, name, received, set[name])
+					accepted.Raw = want[name].Raw // for the comparisons in this test
+					if len(problems) > 0 {        // the previous version stays active
+						if set[name].Raw == nil {
+							delete(want, name)
+						} else {
+							want[name] = Resource{Raw: set[name].Raw}
+						}
+						continue
+					}
+					set[name] = accepted
+					changes[typeURL] = append(changes[typeURL], name)
+				}
+				for name := range set {
+					if _, ok := want[name]; !ok {
+						delete(set, name)
+						changes[typeURL] = append(changes[typeURL], name)
+					}
+				}
+			}
+			p, rep := c.CompileChanged(in, changes), c.Report()
+			checkFaultsComplete(t, c)
+			fresh := Resources{}
+			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
+				for name, x := range in.ByType(typeURL, false) {
+					accepted, _ := NewChecker().Accept(typeURL, name, Resource{Raw: x.Raw}, Resource{})
+					fresh.ByType(typeURL, true)[name] = accepted
+				}
+			}
+			freshCompiler := New(fakeOptions())
+			p2, rep2 := freshCompiler.Compile(fresh)
+			if got, want := dumpConfig(p)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
+				t.Fatalf("seed %d, after %v:\n%s%s", seed, trail, firstDifference(want, got), "")
+			}
+			older[p] = dumpConfig(p)
+			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) ||
+				!slices.Equal(c.SecretNames(), freshCompiler.SecretNames()) {
+				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(),
+					freshCompiler.EDSNames(), freshCompiler.SecretNames())
+			}
+		}
+		for p, was := range older {
+			if dumpConfig(p) != was {
+				t.Fatalf("seed %d, %v: a push has changed the Program before it", seed, trail)
+			}
+		}
+	}
+}
+
+// applyRandomChange makes one random change to the resources in all, and
+// returns its description.
+func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
+	t.Helper()
+	head, chains, err := splitRawListener(all.Listeners["main_internal"].Raw)
+	if err != nil {
+		t.Fatal(err)
+	}
+	i, k := r.IntN(len(chains)), r.IntN(len(chains))
+	desc := ""
+	switch n := r.IntN(9); n {
+	case 0:
+		desc = "a chain goes"
+		chains = slices.Delete(chains, i, i+1)
+	case 1:
+		desc = "chains change places"
+		chains[i], chains[k] = chains[k], chains[i]
+	case 2:
+		desc = "a policy changes"
+		chains[i] = []byte(strings.Replace(string(chains[i]), "allow-get", "allow-put", 1))
+	case 3:
+		desc = "a chain asks for what is not supported"
+		fc, err := decodeChain(chains[i])
+		if err != nil {
+			t.Fatal(err)
+		}
+		fc.UseProxyProto = nil
+		fc.FilterChainMatch = &listenerv3.FilterChainMatch{ServerNames: []string{"x"}}
+		fc.Filters = append(fc.Filters, fc.Filters[0])
+		if chains[i], err = proto.Marshal(fc); err != nil {
+			t.Fatal(err)
+		}
+	case 4:
+		desc = "a range goes"
+		editIPMatcher(t, head, func(m *matcherv3.IPMatcher) { m.RangeMatchers = slices.Delete(m.RangeMatchers, 0, 1) })
+	case 5:
+		desc = "ranges change places, one is there twice"
+		editIPMatcher(t, head, func(m *matcherv3.IPMatcher) {
+			slices.Reverse(m.RangeMatchers)
+			m.RangeMatchers = append(m.RangeMatchers, m.RangeMatchers[0])
+		})
+	case 6:
+		desc = "a cluster goes"
+		names := slices.Sorted(maps.Keys(all.Clusters))
+		delete(all.Clusters, names[r.IntN(len(names))])
+	case 7:
+		desc = "endpoints go"
+		names := slices.Sorted(maps.Keys(all.Endpoints))
+		delete(all.Endpoints, names[r.IntN(len(names))])
+	default:
+		corruptResources(all, r.Uint64())
+		return "bytes are damaged"
+	}
+	raw, err := proto.Marshal(head)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range chains {
+		raw = protowire.AppendBytes(protowire.AppendTag(raw, filterChainsFieldNumber, protowire.BytesType), c)
+	}
+	all.Listeners["main_internal"] = Resource{Raw: raw}
+	return desc
+}
+
+func editIPMatcher(t *testing.T, l *listenerv3.Listener, f func(*matcherv3.IPMatcher)) {
+	t.Helper()
+	m := &matcherv3.IPMatcher{}
+	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
+	if err := packed.UnmarshalTo(m); err != nil {
+		t.Fatal(err)
+	}
+	if len(m.GetRangeMatchers()) == 0 {
+		return
+	}
+	f(m)
+	if err := packed.MarshalFrom(m); err != nil {
+		t.Fatal(err)
+	}
+}

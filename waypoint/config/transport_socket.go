@@ -1,0 +1,182 @@
+package config
+
+import (
+	"cmp"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
+	proxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/proxy_protocol/v3"
+	rawv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
+)
+
+// A transportSocket is a compiled upstream transport socket.
+type transportSocket struct {
+	// hops lists the socket's layers in wire order. A PROXY header is sent in
+	// plaintext before TLS starts.
+	hops []compiled.Hop
+	// passthroughNamespaces lists the endpoint metadata namespaces that are
+	// passed to an internal listener.
+	passthroughNamespaces []string
+	secrets               []SecretRef
+	// configErr, if non-nil, is the reason why the socket must not be used.
+	configErr error
+}
+
+// passesMetadata reports whether endpoint metadata in namespace is passed to
+// the internal listener.
+func (t *transportSocket) passesMetadata(namespace string) bool {
+	return slices.Contains(t.passthroughNamespaces, namespace)
+}
+
+// sendsProxyHeader reports whether the socket sends a PROXY protocol header.
+func (t *transportSocket) sendsProxyHeader() bool {
+	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.ProxyProtocol != compiled.NoProxyProtocol })
+}
+
+// compileTransportSocket compiles the upstream transport socket ts. A nil ts
+// means plaintext.
+func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
+	t := &transportSocket{}
+	if ts == nil {
+		return t
+	}
+	if ts.GetTypedConfig() == nil {
+		// Envoy looks up a socket without a configuration by its name.
+		switch ts.GetName() {
+		case "envoy.transport_sockets.raw_buffer", "raw_buffer":
+			return t
+		}
+		t.configErr = fmt.Errorf("transport_socket %q has no typed_config", ts.GetName())
+		return t
+	}
+	e, err := d.unpack(ts.GetTypedConfig())
+	if err != nil {
+		t.configErr = fmt.Errorf("transport_socket.typed_config: %w", err)
+		return t
+	}
+	switch m := e.Message.(type) {
+	case *rawv3.RawBuffer:
+	case *tlsv3.UpstreamTlsContext:
+		t.hops = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: contentKey(m), Context: m}}}
+		t.secrets = referencedSecrets(m.GetCommonTlsContext())
+	case *internalv3.InternalUpstreamTransport:
+		return d.compileInternalUpstream(m)
+	case *proxyv3.ProxyProtocolUpstreamTransport:
+		inner := d.compileTransportSocket(m.GetTransportSocket())
+		v := compiled.ProxyV1
+		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
+			v = compiled.ProxyV2
+		}
+		inner.hops = append([]compiled.Hop{{ProxyProtocol: v}}, inner.hops...)
+		return inner
+	default:
+		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
+	}
+	return t
+}
+
+// compileDownstreamTLS compiles a filter chain's transport socket, and returns
+// its TLS context and the secrets that it needs. The context is nil for
+// plaintext.
+func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
+	if ts == nil {
+		return nil, nil, nil
+	}
+	e, err := d.unpack(ts.GetTypedConfig())
+	if err != nil {
+		return nil, nil, fmt.Errorf("transport_socket.typed_config: %w", err)
+	}
+	if m, ok := e.Message.(*tlsv3.DownstreamTlsContext); ok {
+		return &compiled.ServerTLS{Key: contentKey(m), Context: m}, referencedSecrets(m.GetCommonTlsContext()), nil
+	}
+	if e.Type == typeRawBuffer {
+		return nil, nil, nil
+	}
+	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
+}
+
+func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
+	t := d.compileTransportSocket(m.GetTransportSocket())
+	for _, p := range m.GetPassthroughMetadata() {
+		switch p.GetKind().GetKind().(type) {
+		case *metadatav3.MetadataKind_Host_:
+			t.passthroughNamespaces = append(t.passthroughNamespaces, p.GetName())
+		case *metadatav3.MetadataKind_Cluster_:
+			// Only baggage reads cluster metadata across an internal
+			// connection, and gowaypoint identifies peers without it.
+		default:
+			t.configErr = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported",
+				p.GetName())
+		}
+	}
+	return t
+}
+
+// contentKey returns a key that is equal for messages with equal content.
+func contentKey(m proto.Message) string {
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	// This cannot happen for a decoded message. A unique key keeps it distinct
+	// from all others.
+	if err != nil {
+		return fmt.Sprintf("%p", m)
+	}
+	sum := computeDigest(b)
+	return hex.EncodeToString(sum[:])
+}
+
+// A SecretRef names an SDS secret that a TLS context needs.
+type SecretRef struct {
+	Name string
+	// ADS is true if istiod serves the secret (kubernetes://, configmap://).
+	// Otherwise the secret belongs to the workload (default, ROOTCA, file-*).
+	ADS bool
+}
+
+// referencedSecrets returns the SDS secrets that the TLS context c refers to.
+func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
+	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(),
+		c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
+	for _, s := range append(slices.Clip(c.GetTlsCertificateSdsSecretConfigs()), roots) {
+		if s != nil {
+			out = append(out, SecretRef{s.GetName(), s.GetSdsConfig().GetAds() != nil})
+		}
+	}
+	return out
+}
+
+// A socketMatch is one compiled entry of Cluster.transport_socket_matches.
+type transportSocketMatch struct {
+	name     string
+	criteria map[string]string
+	*transportSocket
+}
+
+// socketMatchNamespace is the endpoint metadata namespace that selects a
+// transport socket.
+const socketMatchNamespace = "envoy.transport_socket_match"
+
+// socketForEndpoint returns the first transport socket whose criteria all match
+// the metadata of ep, or the cluster's default socket if none does.
+func (b *clusterBase) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
+next:
+	for _, m := range b.socketMatches {
+		for k, want := range m.criteria {
+			if have[k] == nil || have[k].GetStringValue() != want {
+				continue next
+			}
+		}
+		return m.transportSocket
+	}
+	return b.defaultTransportSocket
+}

@@ -1,0 +1,253 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+)
+
+// isTunnelForwarder reports whether l, whose only chain is c, is an internal
+// listener that forwards every connection as a CONNECT request.
+func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *anyDecoder) bool {
+	if l.GetInternalListener() == nil || l.GetFilterChainMatcher() != nil || l.GetDefaultFilterChain() != nil {
+		return false
+	}
+	fs := c.GetFilters()
+	if len(fs) == 0 {
+		return false
+	}
+	e, err := d.unpack(fs[len(fs)-1].GetTypedConfig())
+	tcp, ok := e.Message.(*tcpv3.TcpProxy)
+	return err == nil && ok && tcp.GetTunnelingConfig() != nil
+}
+
+// compileForwarder compiles a listener for which [isTunnelForwarder] is true.
+// [resourceGraph.resolveForwarder] resolves its destination cluster later.
+// baggage describes this proxy, for filters that send it upstream.
+func (d *anyDecoder) compileForwarder(
+	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
+) *tunnelForwarder {
+	p := &tunnelForwarder{listenerName: l.GetName()}
+	var errs []error
+	for _, f := range l.GetListenerFilters() {
+		e, err := d.unpack(f.GetTypedConfig())
+		switch {
+		case err != nil:
+			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
+		case e.Type == typeOriginalDst && f.GetFilterDisabled() == nil:
+			p.restoresOriginalDst = true
+		case e.Type == typeHTTPInspector: // its result is unused here
+		default:
+			errs = append(errs,
+				fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel",
+					f.GetName(), e.Type))
+		}
+	}
+	filters := c.GetFilters()
+	for i, f := range filters {
+		e, err := d.unpack(f.GetTypedConfig())
+		if err != nil {
+			errs = append(errs, fmt.Errorf("filters[%d] %q: %w", i, f.GetName(), err))
+			continue
+		}
+		if e.Type == peerMetadataFilterType {
+			p.addBaggage(e, baggage)
+			continue
+		}
+		if canSkipFilter(e.Type) {
+			continue
+		}
+		switch m := e.Message.(type) {
+		case *setstatev3.Config:
+			errs = append(errs, p.addFilterState(m))
+		case *tcpv3.TcpProxy:
+			if i != len(filters)-1 {
+				errs = append(errs, fmt.Errorf("filters[%d]: tcp_proxy must be the last filter", i))
+				continue
+			}
+			errs = append(errs, p.compileTunneling(m))
+		default:
+			errs = append(errs, fmt.Errorf(
+				"filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i, f.GetName(), e.Type))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		p.err = fmt.Errorf("listener %q: %w", l.GetName(), err)
+	}
+	return p
+}
+
+// typePeerMetadata is the type of the network filter that stores the proxy's
+// baggage in filter state, for use in a CONNECT header.
+const peerMetadataFilterType = "envoy.extensions.network_filters.peer_metadata.Config"
+
+func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
+	c, _ := e.Message.(*structpb.Struct)
+	for _, name := range []string{"baggage_key", "baggageKey"} {
+		if key := c.GetFields()[name].GetStringValue(); key != "" && baggage != "" {
+			p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{key: key, value: formatString{{literal: baggage}}})
+		}
+	}
+}
+
+// addFilterState adds the entries of a set_filter_state filter to the
+// forwarder.
+func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
+	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
+		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
+		if err != nil {
+			return fmt.Errorf("set_filter_state %q: %w", v.GetObjectKey(), err)
+		}
+		share := v.GetSharedWithUpstream().Number()
+		p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{
+			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
+			sharedTransitively: share == 2,
+		})
+	}
+	return nil
+}
+
+// compileTunneling compiles the forwarder's terminal tcp_proxy filter and its
+// tunneling_config.
+func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
+	if tcp.GetCluster() == "" {
+		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
+	}
+	p.cluster.name = tcp.GetCluster()
+	t := tcp.GetTunnelingConfig()
+	p.usePost, p.wantsPeerInfo = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	var err error
+	if p.authority, err = parseFormatString(t.GetHostname()); err != nil {
+		return fmt.Errorf("tunneling_config.hostname: %w", err)
+	}
+	for i, h := range t.GetHeadersToAdd() {
+		name := strings.ToLower(h.GetHeader().GetKey())
+		f, err := parseFormatString(h.GetHeader().GetValue())
+		if err != nil {
+			return fmt.Errorf("tunneling_config.headers_to_add[%d] (%s): %w", i, name, err)
+		}
+		p.headers = append(p.headers, connectHeader{name, f})
+	}
+	return nil
+}
+
+// resolveInternalListeners records in listenerTargets how each internal
+// listener handles a connection.
+func (g *resourceGraph) resolveInternalListeners() {
+	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
+		switch ls := g.listeners[name]; {
+		case ls.internalListener != nil:
+			g.listenerTargets[name] = internalListenerTarget{chainSelector: ls.internalListener}
+		case ls.unresolvedForwarder != nil:
+			g.listenerTargets[name] = internalListenerTarget{forwarder: g.resolveForwarder(name, nil)}
+		}
+	}
+}
+
+// resolveForwarder returns the named tunnel forwarder with its destination
+// cluster, and any forwarders behind it, resolved. It returns the same pointer
+// as in the previous compilation if nothing has changed. visiting lists the
+// listeners already traversed, to detect loops.
+func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
+	if slices.Contains(visiting, name) {
+		cycle := append(slices.Clone(visiting), name)
+		return &tunnelForwarder{
+			listenerName: name,
+			err:          fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → ")),
+		}
+	}
+	ls := g.listeners[name]
+	if ls == nil || ls.unresolvedForwarder == nil {
+		return &tunnelForwarder{
+			listenerName: name,
+			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
+		}
+	}
+	if t, ok := g.listenerTargets[name]; ok {
+		return t.forwarder
+	}
+	p := *ls.unresolvedForwarder
+	if p.err == nil {
+		p.err = g.resolveForwarderCluster(&p, append(visiting, name))
+	}
+	if last := ls.forwarder; last == nil || last.cluster.base != p.cluster.base ||
+		last.cluster.nextForwarder != p.cluster.nextForwarder ||
+		!equalBytes(last.cluster.rawAssignment, p.cluster.rawAssignment) ||
+		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
+		ls.forwarder = &p
+	}
+	return ls.forwarder
+}
+
+// resolveForwarderCluster looks up the destination cluster of p, and resolves
+// that cluster's endpoint to an address or another forwarder.
+func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
+	to := &p.cluster
+	res, ok := g.resources.Clusters[to.name]
+	if !ok {
+		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
+	}
+	b := g.updateClusterBase(to.name, res).base
+	to.base = b
+	cla := b.inlineAssignment
+	if b.edsName != "" {
+		e, ok := g.resources.Endpoints[b.edsName]
+		if to.rawAssignment = e.Raw; !ok {
+			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
+		}
+		var err error
+		if cla, err = decodeResource(e, &endpointv3.ClusterLoadAssignment{}); err != nil {
+			return fmt.Errorf("endpoints of cluster %q: %w", to.name, err)
+		}
+	}
+	if b.template.ConfigErr != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, b.template.ConfigErr)
+	}
+	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		to.socket = b.defaultTransportSocket
+		return nil
+	}
+	lb, err := onlyEndpoint(cla)
+	if err != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, err)
+	}
+	to.socket = b.socketForEndpoint(lb)
+	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
+	case *corev3.Address_EnvoyInternalAddress:
+		next := a.EnvoyInternalAddress.GetServerListenerName()
+		to.nextForwarder, to.nextEndpointMetadata = g.resolveForwarder(next, visiting), lb.GetMetadata()
+	case *corev3.Address_SocketAddress:
+		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
+			return fmt.Errorf("cluster %q: %w", to.name, err)
+		}
+		to.dialAddr = socketHostPort(a.SocketAddress)
+	default:
+		return fmt.Errorf("cluster %q: endpoint has no reachable address", to.name)
+	}
+	return nil
+}
+
+// onlyEndpoint returns the single endpoint of a forwarder's cluster. Any other
+// number of endpoints is an error, because a forwarder does no load balancing.
+func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
+	var all []*endpointv3.LbEndpoint
+	for _, loc := range cla.GetEndpoints() {
+		all = append(all, loc.GetLbEndpoints()...)
+	}
+	if len(all) != 1 {
+		return nil, fmt.Errorf("found %d endpoints, but a cluster that an internal listener tunnels to must have "+
+			"exactly one; check any EnvoyFilter that patches it", len(all))
+	}
+	return all[0], nil
+}

@@ -1,0 +1,193 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// The metadata and filter state keys under which Envoy passes a restored
+// original destination.
+const (
+	originalDstNamespace   = "envoy.filters.listener.original_dst"
+	originalDstLocalKey    = "local"
+	originalDstOverrideKey = "envoy.network.transport_socket.original_dst_address"
+)
+
+// A tunnelForwarder is an internal listener whose chain forwards every
+// connection to one cluster as a CONNECT request. Examples are
+// connect_originate and the two listeners of double HBONE. It is compiled once,
+// and computes the hops of each endpoint that refers to it.
+type tunnelForwarder struct {
+	listenerName string
+	// err, if non-nil, is the reason why the forwarder cannot be used.
+	err error
+
+	restoresOriginalDst bool // has the original_dst listener filter
+	filterStateEntries  []filterStateEntry
+	authority           formatString
+	headers             []connectHeader
+	usePost             bool
+	// wantsPeerInfo is propagate_response_headers. Only the headers that
+	// identify the peer are used.
+	wantsPeerInfo bool
+
+	cluster forwarderCluster
+}
+
+// A filterStateEntry is one entry of a set_filter_state filter.
+type filterStateEntry struct {
+	key                string
+	value              formatString
+	skipIfEmpty        bool
+	shareUpstream      bool
+	sharedTransitively bool
+}
+
+type connectHeader struct {
+	name  string
+	value formatString
+}
+
+// A forwarderCluster is the destination cluster of a tunnel forwarder. It
+// connects to the original destination unless nextForwarder or dialAddr is set.
+type forwarderCluster struct {
+	name                 string
+	base                 *clusterBase
+	socket               *transportSocket
+	nextForwarder        *tunnelForwarder // set for an internal endpoint
+	nextEndpointMetadata *corev3.Metadata // metadata of the internal endpoint
+	dialAddr             string           // set for a socket endpoint
+
+	rawAssignment []byte // the EDS resource with the endpoint
+}
+
+// computeHops returns the hops, outermost first, of a connection that enters
+// the forwarder with context e.
+func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error) {
+	if p.err != nil {
+		return nil, p.err
+	}
+	e.localAddr = netip.AddrPort{}
+	if p.restoresOriginalDst {
+		// Like Envoy, try metadata first and then filter state.
+		s, ok := e.lookupMetadata(originalDstNamespace, originalDstLocalKey)
+		if !ok {
+			s = e.filterState[filter.OriginalDstLocalKey].value
+		}
+		if s != "" {
+			dst, err := netip.ParseAddrPort(s)
+			if err != nil {
+				return nil, fmt.Errorf("original destination %q is not ip:port", s)
+			}
+			e.localAddr = dst
+		}
+	}
+	if len(p.filterStateEntries) > 0 {
+		e.filterState = maps.Clone(e.filterState)
+		if e.filterState == nil {
+			e.filterState = map[string]filterStateValue{}
+		}
+	}
+	shared := map[string]filterStateValue{}
+	for k, v := range e.filterState {
+		if v.sharedTransitively {
+			shared[k] = v
+		}
+	}
+	for _, s := range p.filterStateEntries {
+		v, ok := s.value.eval(&e)
+		if !ok && s.skipIfEmpty {
+			continue
+		}
+		if !ok {
+			// Envoy's object factory creates nothing from a missing value.
+			v = ""
+		}
+		e.filterState[s.key] = filterStateValue{v, s.sharedTransitively}
+		if s.shareUpstream {
+			shared[s.key] = e.filterState[s.key]
+		}
+	}
+	hops, err := p.hopsToCluster(e, shared)
+	if err != nil {
+		return nil, err
+	}
+	hops = append(hops, p.cluster.socket.hops...)
+	authority, ok := p.authority.eval(&e)
+	if !ok || authority == "" {
+		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
+			"metadata has no destination", p.listenerName)
+	}
+	c := &compiled.ConnectRequest{
+		Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.wantsPeerInfo, Cluster: p.cluster.name,
+	}
+	for _, h := range p.headers {
+		v, ok := h.value.eval(&e)
+		if !ok { // omit it; Envoy would send "-"
+			continue
+		}
+		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
+	}
+	to := &p.cluster.base.template
+	return append(hops, compiled.Hop{
+		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
+	}), nil
+}
+
+// hopsToCluster returns the hops that reach the endpoint of the forwarder's
+// cluster. shared is the filter state that is passed upstream.
+func (p *tunnelForwarder) hopsToCluster(e forwarderContext, shared map[string]filterStateValue) ([]compiled.Hop, error) {
+	c := &p.cluster
+	switch {
+	case c.nextForwarder != nil:
+		return c.nextForwarder.computeHops(forwarderContext{
+			endpointMetadata: c.nextEndpointMetadata, socket: c.socket, filterState: shared,
+		})
+	case c.dialAddr != "":
+		return []compiled.Hop{{Dial: c.dialAddr}}, nil
+	}
+	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
+	// the restored local address.
+	dst := e.localAddr
+	if s, ok := originalDstFromMetadata(&e, c.base.originalDstConfig); ok {
+		a, err := netip.ParseAddrPort(s)
+		if err != nil {
+			return nil, fmt.Errorf("original destination %q is not ip:port", s)
+		}
+		dst = a
+	}
+	if s := e.filterState[originalDstOverrideKey].value; s != "" {
+		a, err := netip.ParseAddrPort(s)
+		if err != nil {
+			return nil, fmt.Errorf("original destination %q is not ip:port", s)
+		}
+		dst = a
+	}
+	if !dst.IsValid() {
+		return nil, fmt.Errorf("cluster %q: the connection has no original destination", c.name)
+	}
+	if o := c.base.originalDstConfig.GetUpstreamPortOverride(); o != nil {
+		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))
+	}
+	return directDialHops(dst), nil
+}
+
+func originalDstFromMetadata(e *forwarderContext, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+	k := c.GetMetadataKey()
+	if k == nil {
+		return "", false
+	}
+	var keys []string
+	for _, s := range k.GetPath() {
+		keys = append(keys, s.GetKey())
+	}
+	return e.lookupMetadata(k.GetKey(), keys...)
+}

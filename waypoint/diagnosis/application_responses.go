@@ -1,0 +1,64 @@
+package diagnosis
+
+import (
+	"cmp"
+	"log/slog"
+	"net/http"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+)
+
+// IsAmbiguousStatus reports whether both the proxy and applications commonly
+// send status, so that a client cannot tell where it came from.
+func IsAmbiguousStatus(status int) bool {
+	return status == http.StatusNotFound || status == http.StatusTooManyRequests
+}
+
+// A notice is the log event for a response that came from the application. It
+// is not a failure, so it is not counted in waypoint_failures_total.
+type appResponseEvent struct{ entry *LogEntry }
+
+// LogLine implements [eventlog.Event].
+func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
+	_, _, attrs := n.entry.LogLine()
+	out := attrs[:0]
+	for _, a := range attrs {
+		if a.Key != "cause" {
+			out = append(out, a)
+		}
+	}
+	return slog.LevelInfo, "application responded with an error", out
+}
+
+// NoteApplicationResponse logs that the status of c.Record came from the
+// application. It does nothing on a nil Log.
+func (l *Log) LogApplicationResponse(c *FailureCase) {
+	if l == nil {
+		return
+	}
+	r := c.Record
+	kind := eventlog.EventKey{
+		Cause: "application " + strconv.Itoa(r.ResponseCode), Location: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		Chain: r.FilterChain, Route: r.RouteName,
+	}
+	if example := l.events.CountEvent(kind); example != nil {
+		c.Cause = failures.EndpointError
+		example.SetExample(appResponseEvent{newLogEntry(r, c.Failure())})
+	}
+}
+
+// ApplicationResponses returns the counts of [Log.NoteApplicationResponse] by
+// status and route, the latest first.
+func (l *Log) ApplicationResponses() []FailureCount {
+	all := []FailureCount{}
+	for _, seen := range l.events.Summaries() {
+		if n, ok := seen.LatestExample.(appResponseEvent); ok {
+			all = append(all, FailureCount{
+				LogEntry: *n.entry, GroupID: strconv.Itoa(n.entry.Status), Count: seen.Count, LastSeen: seen.LastEventAt,
+			})
+		}
+	}
+	return all
+}

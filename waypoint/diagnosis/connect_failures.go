@@ -1,0 +1,97 @@
+package diagnosis
+
+import (
+	"errors"
+	"net/http"
+	"syscall"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+)
+
+// diagnoseConnectFailure refines the cause in f when no connection to the
+// endpoint could be established.
+func (c *FailureCase) diagnoseConnectFailure(f *failures.Failure) {
+	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
+	if !ok {
+		return
+	}
+	f.Said = failures.Clean(connectErr.Err.Error())
+	if connectErr.TimedOut {
+		if f.Said = ""; c.Cluster != nil {
+			f.Limit = c.Cluster.ConnectTimeout()
+		}
+	}
+	throughTunnel, withTLS := c.endpointTransport()
+	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](c.Err); {
+	case hasStatus: // a response from the endpoint's ztunnel
+		switch statusErr.Status {
+		case http.StatusServiceUnavailable:
+			c.diagnoseClosedPort(f)
+		case http.StatusUnauthorized, http.StatusForbidden:
+			f.Cause = failures.EndpointDenied
+		}
+	case errors.Is(c.Err, syscall.ECONNREFUSED) && !throughTunnel:
+		c.diagnoseClosedPort(f)
+	case connectErr.FailedHop == "TLS" && withTLS:
+		f.Cause = classifyTLSError(c.Err)
+		if verifyErr, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
+			f.Said = failures.Clean(verifyErr.Err.Error())
+		}
+	}
+}
+
+// endpointTransport reports whether the endpoint is reached through its
+// ztunnel, and whether the last hop uses TLS. If it does not, a TLS failure
+// came from the ztunnel.
+func (c *FailureCase) endpointTransport() (throughTunnel, withTLS bool) {
+	if c.Host == nil {
+		return false, false
+	}
+	for _, h := range c.Host.Endpoint().Hops {
+		throughTunnel = throughTunnel || h.Connect != nil
+		withTLS = h.TLS != nil // only the last hop counts
+	}
+	return throughTunnel, withTLS
+}
+
+// tlsCause classifies a TLS error as a name mismatch, another certificate
+// error, or a general handshake failure.
+func classifyTLSError(err error) failures.Cause {
+	switch v, ok := errors.AsType[*identity.VerifyError](err); {
+	case !ok:
+		return failures.TLSHandshake
+	case v.Stage == identity.StageSANMatch:
+		return failures.TLSName
+	}
+	return failures.TLSCertificate
+}
+
+// maxHostsInspected limits how many of a cluster's endpoints a diagnosis
+// examines.
+const maxHostsInspected = 100
+
+// diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
+// If no endpoint of the cluster has ever accepted a connection, the targetPort
+// is probably wrong. Otherwise, the application is down.
+func (c *FailureCase) diagnoseClosedPort(f *failures.Failure) {
+	f.Cause = failures.PortClosed
+	if c.Host == nil || c.Cluster == nil {
+		return
+	}
+	if f.Seen = c.Host.LastConnected(); !f.Seen.IsZero() {
+		f.Cause = failures.EndpointDown
+		return
+	}
+	for i, h := range c.Cluster.Hosts() {
+		if i == maxHostsInspected {
+			return
+		}
+		if !h.LastConnected().IsZero() {
+			f.Cause = failures.EndpointDown
+			return
+		}
+	}
+}

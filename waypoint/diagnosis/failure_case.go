@@ -1,0 +1,275 @@
+package diagnosis
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// A Case holds the facts known about a failed request or TCP session. It is the
+// input of a diagnosis.
+type FailureCase struct {
+	Cause  failures.Cause
+	Record *telemetry.Record
+	// Status is the HTTP status of the proxy's local reply, or 0 if none was
+	// sent. A gRPC client receives a different status.
+	Status int
+	// Detail is a message from a filter, the client or the endpoint. If Err is
+	// set, its text is used instead.
+	Detail string
+	Err    error
+	// Timeout and Setting are the value and name of the timeout that expired.
+	// For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
+	// [MaxConnections].
+	Timeout          time.Duration
+	LimitSettingName string
+
+	// Request holds the request headers, Routes the route configuration that
+	// was searched, and Route the matching route. Each is nil if it is unknown,
+	// and for TCP.
+	Request *message.Head
+	Routes  *route.Config
+	Route   *route.Route
+	// Cluster is the selected cluster, and Host is the endpoint of the last
+	// attempt. Each is nil if the request failed before it was selected.
+	Cluster *cluster.Cluster
+	Host    *cluster.Host
+	// FirstAttemptStart is when the first attempt began, or 0 if the request
+	// was not retried. Record.Timing describes only the last attempt.
+	FirstAttemptStart telemetry.RelativeTime
+	// AwaitingUpload reports that the proxy was waiting for more of the request
+	// body.
+	AwaitingUpload bool
+	// ReusedConnection reports that the last attempt used a pooled connection,
+	// which closed before any response data arrived.
+	ReusedConnection bool
+	// RedirectLoop reports that the response is a redirect that never ends.
+	IsRedirectLoop bool
+	// TunnelDst is the destination of the client's tunnel, and Listener is the
+	// internal listener that looked up a service for it.
+	TunnelDst netip.AddrPort
+	Listener  *compiled.InternalListener
+}
+
+// Failure diagnoses the case and returns a description of the failure. It may
+// refine the cause, using the configuration and the state of the endpoints.
+func (c *FailureCase) Failure() *failures.Failure {
+	r := c.Record
+	f := &failures.Failure{
+		Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.LimitSettingName, Status: c.Status,
+		Said: failures.Clean(c.Detail),
+	}
+	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
+		// The surrounding sentence already calls the message invalid.
+		f.Said = failures.Clean(m.Reason)
+	} else if c.Err != nil {
+		f.Said = failures.Clean(c.Err.Error())
+	}
+	if took, ok := r.Duration.Get(); ok {
+		f.After = took
+	}
+	if c.Route != nil {
+		f.Rule = kubeObjectForRoute(c.Route)
+		f.Setting = timeoutFieldName(f.Rule, c.LimitSettingName)
+	}
+	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0
+	if c.Cluster != nil {
+		f.Pool, _ = kubeObjectFromMetadata(c.Cluster.Config().Metadata)
+	}
+	c.fillService(f)
+	c.fillEndpoint(f)
+	switch c.Cause {
+	case failures.Unknown:
+		f.Said = failures.Clean(r.ResponseCodeDetails)
+	case failures.NoService:
+		c.diagnoseNoService(f)
+	case failures.NoRoute:
+		c.diagnoseNoRoute(f)
+	case failures.NoDestination:
+		// istiod uses placeholder clusters for destinations that do not exist
+		// (UnknownService) and for backends with zero weight.
+		if to := parseClusterName(r.UpstreamCluster); to.host == "" {
+			f.Service = failures.Service{}
+		} else if to.subset == "zero-weight" {
+			f.Cause, f.Service, f.Subset = failures.ConfiguredAnswer, failures.Service{}, ""
+		}
+	case failures.CircuitBreaker:
+		f.Most = c.breakerLimit()
+	case failures.NoEndpoints:
+		c.diagnoseNoEndpoints(f)
+	case failures.EndpointUnreachable:
+		c.diagnoseConnectFailure(f)
+	case failures.EndpointReset, failures.BadAnswer, failures.WrongProtocol:
+		c.diagnoseProtocolMismatch(f)
+		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
+	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
+		if c.LimitSettingName != recheck.DrainSettingName {
+			c.diagnoseSlowPhase(f)
+		}
+	case failures.ConfiguredAnswer:
+		f.RedirectLoop = c.IsRedirectLoop
+	case failures.EndpointError:
+		f.Status = r.ResponseCode
+		if path, _, _ := strings.Cut(r.Path, "?"); r.Path != r.OriginalPath() {
+			f.RewrittenPath = failures.Clean(path)
+		}
+		if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < 500 {
+			f.Said = failures.Clean("gRPC status " + strconv.Itoa(code) + " " + r.GRPCMessage)
+		}
+	}
+	return f
+}
+
+// diagnoseNoService looks for a service at the tunnel's destination address,
+// and lists its ports in f, since the client may have used the wrong port.
+func (c *FailureCase) diagnoseNoService(f *failures.Failure) {
+	f.Service = failures.Service{Port: c.TunnelDst.Port()}
+	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
+		f.Said = ""
+	}
+	if c.Listener == nil || c.Listener.Addresses == nil || !c.TunnelDst.IsValid() {
+		return
+	}
+	at := c.Listener.Addresses.Lookup(c.TunnelDst.Addr().Unmap())
+	if at == nil {
+		return
+	}
+	for _, port := range slices.Sorted(maps.Keys(at.Ports)) {
+		f.Has = append(f.Has, strconv.Itoa(int(port)))
+		if chain := at.Ports[port].ForProtocol(compiled.HTTP11); chain != nil && f.Service.Host == "" {
+			f.Service.Host = parseClusterName(chain.Name).host
+			fillServiceKindAndName(&f.Service)
+		}
+	}
+}
+
+// fillService sets the service and subset in f. This is the service that the
+// request was routed to or, for a cause that concerns the requested service,
+// the one that the client addressed.
+func (c *FailureCase) fillService(f *failures.Failure) {
+	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
+	useRequested := c.Cause.OfAskedService() && requested.host != ""
+	if name.host == "" || useRequested {
+		name = requested
+	}
+	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
+		cmp.Or(name.port, c.Record.DownstreamLocal.Port())
+	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
+		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
+	}
+	fillServiceKindAndName(&f.Service)
+}
+
+// fillServiceKindAndName derives from s.Host whether s is a Service or a
+// ServiceEntry, and fills in a Service's name and namespace if they are
+// missing.
+func fillServiceKindAndName(s *failures.Service) {
+	if rest, domain, ok := strings.Cut(s.Host, ".svc."); ok && domain != "" {
+		s.Kind = "Service"
+		if s.Name == "" {
+			s.Name, s.Namespace, _ = strings.Cut(rest, ".")
+		}
+	} else if s.Host != "" {
+		s.Kind = "ServiceEntry"
+	}
+}
+
+// clusterName holds the parts of a cluster or filter chain name generated by
+// istiod, such as "inbound-vip|80|http/v2|cart.shop.svc.cluster.local".
+type parsedClusterName struct {
+	host, subset string
+	port         uint16
+}
+
+func parseClusterName(name string) (n parsedClusterName) {
+	parts := strings.Split(name, "|")
+	if len(parts) != 4 {
+		return n
+	}
+	port, err := strconv.ParseUint(cmp.Or(parts[1], "0"), 10, 16)
+	if err != nil {
+		return n
+	}
+	n = parsedClusterName{host: parts[3], subset: parts[2], port: uint16(port)}
+	if protocol, subset, ok := strings.Cut(n.subset, "/"); ok || protocol == "http" || protocol == "tcp" {
+		n.subset = subset
+	}
+	return n
+}
+
+// fillEndpoint sets the endpoint in f to the pod or address of the last
+// attempt.
+func (c *FailureCase) fillEndpoint(f *failures.Failure) {
+	r := c.Record
+	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
+		return
+	}
+	f.Endpoint.Address = r.UpstreamAddress
+	// Otherwise p names a ServiceEntry.
+	if p := r.Destination; p != nil && p.Name != "" && f.Service.Kind == "Service" {
+		f.Endpoint.Kind, f.Endpoint.Name, f.Endpoint.Namespace = "Pod", p.Name, p.Namespace
+	} else if !r.UpstreamAddress.IsValid() {
+		f.Endpoint.Name = r.UpstreamHost
+	}
+}
+
+// The names of the connection pool limits in a DestinationRule, for use in
+// [Case.Setting].
+const (
+	MaxRequestsSetting    = "connectionPool.http.http2MaxRequests"
+	MaxPendingSetting     = "connectionPool.http.http1MaxPendingRequests"
+	MaxConnectionsSetting = "connectionPool.tcp.maxConnections"
+)
+
+// breakerLimit returns the cluster's value for the circuit breaker named by
+// c.Setting, or 0 if it is unknown.
+func (c *FailureCase) breakerLimit() uint32 {
+	if c.Cluster == nil {
+		return 0
+	}
+	limits := &c.Cluster.Config().CircuitBreakers
+	switch c.LimitSettingName {
+	case MaxRequestsSetting:
+		return limits.MaxRequests
+	case MaxPendingSetting:
+		return limits.MaxPending
+	case MaxConnectionsSetting:
+		return limits.MaxConnections
+	}
+	return 0
+}
+
+// diagnoseNoEndpoints refines the cause in f when the cluster has no usable
+// endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
+// name may not resolve.
+func (c *FailureCase) diagnoseNoEndpoints(f *failures.Failure) {
+	if c.Cluster == nil {
+		return
+	}
+	hosts := c.Cluster.Hosts()
+	f.Endpoints = len(hosts)
+	switch {
+	case len(hosts) > 0:
+		f.Cause = failures.EndpointsEjected
+	case f.Subset != "":
+		f.Cause = failures.EmptySubset
+	case c.Cluster.Config().DNS != nil:
+		f.Cause = failures.NameNotFound
+		for _, n := range c.Cluster.Config().DNS.Names[:1] {
+			f.Said = failures.Clean(n.Host)
+		}
+	}
+}

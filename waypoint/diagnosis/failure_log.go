@@ -1,0 +1,181 @@
+package diagnosis
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+)
+
+// A Log counts failures and writes rate-limited log lines about them, such as:
+//
+//	level=WARN msg="request failed" request="GET /cart" host=cart.shop source=spiffe://… status=503 cause=no_endpoints reason="Service cart.shop port 80 has no endpoints: …" look_at="…" …
+//
+// Failures are grouped by cause, reason and destination. The methods may be
+// called from any goroutine.
+type Log struct {
+	events        *eventlog.Log
+	countsByCause [failures.NumCauses]atomic.Uint64
+}
+
+// A FailureCount is the number of failures in one group so far, together with a
+// recent example.
+type FailureCount struct {
+	LogEntry
+	// ID distinguishes groups that have the same cause and route but different
+	// reasons. It is stable for the life of the process.
+	GroupID  string    `json:"id"`
+	Count    uint64    `json:"count"`
+	LastSeen time.Time `json:"last"`
+}
+
+// NewLog returns a Log that writes its lines through events.
+func NewLog(events *eventlog.Log) *Log { return &Log{events: events} }
+
+// Diagnose determines why the request in c failed, stores the result in
+// c.Record, and counts it. A nil Log stores the result but counts nothing.
+func (l *Log) Diagnose(c *FailureCase) {
+	c.Record.Failure = c.Failure()
+	if l != nil {
+		l.RecordFailure(c.Record, c.Record.Failure)
+	}
+}
+
+// RecordFailure counts the failure f of the request r, and logs it subject to
+// rate limits. It does not retain r.
+func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
+	l.countsByCause[f.Cause].Add(1)
+	reason := eventlog.HashReason(f.Said) + uint64(max(f.Status, 0)) // never negative
+	if f.Phase != "" {
+		reason += eventlog.HashReason(string(f.Phase))
+	}
+	if f.ReusedConnection {
+		reason++
+	}
+	k := eventlog.EventKey{
+		Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain,
+		Route: r.RouteName, ReasonHash: reason,
+	}
+	if example := l.events.CountEvent(k); example != nil {
+		example.SetExample(newLogEntry(r, f))
+	}
+}
+
+// Run runs the underlying [eventlog.Log] until ctx is canceled. This also
+// writes the lines of its other users.
+func (l *Log) Run(ctx context.Context) error { return l.events.Run(ctx) }
+
+// Counts returns the number of failures so far for each cause.
+func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
+	for i := range l.countsByCause {
+		counts[i] = l.countsByCause[i].Load()
+	}
+	return counts
+}
+
+// All returns the groups of failures that have occurred, most recent first.
+// There are at most 500, plus one per cause.
+func (l *Log) FailureGroups() []FailureCount {
+	all := []FailureCount{}
+	for _, seen := range l.events.Summaries() {
+		if line, ok := seen.LatestExample.(*LogEntry); ok {
+			all = append(all, FailureCount{
+				LogEntry: *line, GroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count, LastSeen: seen.LastEventAt,
+			})
+		}
+	}
+	return all
+}
+
+// A LogEntry describes one failure for the log and the admin endpoints. It owns
+// its strings. Values that clients control are truncated and contain no control
+// characters.
+type LogEntry struct {
+	Cause               failures.Cause `json:"cause"`
+	Reason              string         `json:"reason"`
+	TroubleshootingHint string         `json:"look_at"`
+	MethodAndPath       string         `json:"request,omitempty"` // method and path; empty for TCP
+	Host                string         `json:"host,omitempty"`
+	ClientIdentity      string         `json:"source,omitempty"`
+	Status              int            `json:"status,omitempty"`
+	// Flags describes the response flags in words, such as "no healthy upstream
+	// (UH)".
+	ResponseFlags string `json:"flags,omitempty"`
+	// Service is the one that the client called. Backend is set if a route sent
+	// the request to a different Service.
+	Service  string `json:"service,omitempty"`
+	Backend  string `json:"backend,omitempty"`
+	Route    string `json:"route,omitempty"`
+	Cluster  string `json:"cluster,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"`
+	// RequestID identifies the request's line in the access log.
+	RequestID string `json:"request_id,omitempty"`
+}
+
+func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
+	l := &LogEntry{
+		Cause: f.Cause, Reason: f.Reason(), TroubleshootingHint: f.Hint(), Host: failures.Clean(r.Authority),
+		ClientIdentity: failures.Clean(r.PeerPrincipal),
+		Status:         r.ResponseCode, ResponseFlags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName,
+		Cluster:   r.UpstreamCluster,
+		RequestID: failures.Clean(r.RequestID),
+	}
+	if called := parseClusterName(r.FilterChain).host; called != "" && called != l.Service {
+		l.Service, l.Backend = called, l.Service
+	}
+	if f.Cause == failures.NoService {
+		l.Cluster = "" // it names only the internal lookup cluster
+	}
+	if r.Method != "" {
+		path, _, _ := strings.Cut(r.OriginalPath(), "?") // the query may contain secrets
+		l.MethodAndPath = failures.Clean(strings.TrimSuffix(r.Method+" "+path, " "))
+	}
+	if l.ClientIdentity == "" && r.DownstreamRemote.IsValid() {
+		l.ClientIdentity = r.DownstreamRemote.Addr().String()
+	}
+	if r.UpstreamHost != "" {
+		l.Endpoint = r.UpstreamHost
+		if r.UpstreamAddress.IsValid() {
+			l.Endpoint = r.UpstreamAddress.String()
+		}
+	}
+	return l
+}
+
+// LogLine implements [eventlog.Event].
+func (l *LogEntry) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
+	message = "request failed"
+	if l.MethodAndPath == "" {
+		message = "connection failed"
+	}
+	attrs = make([]slog.Attr, 0, 15)
+	add := func(name, value string) {
+		if value != "" {
+			attrs = append(attrs, slog.String(name, value))
+		}
+	}
+	add("request", l.MethodAndPath)
+	add("host", l.Host)
+	add("source", l.ClientIdentity)
+	if l.Status != 0 {
+		attrs = append(attrs, slog.Int("status", l.Status))
+	}
+	add("cause", l.Cause.String())
+	add("reason", l.Reason)
+	add("look_at", l.TroubleshootingHint)
+	add("flags", l.ResponseFlags)
+	add("service", l.Service)
+	add("backend", l.Backend)
+	add("route", l.Route)
+	add("cluster", l.Cluster)
+	add("endpoint", l.Endpoint)
+	add("request_id", l.RequestID)
+	return slog.LevelWarn, message, attrs
+}

@@ -1,0 +1,67 @@
+package diagnosis
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+)
+
+// captureLog calls record with a new Log and returns the lines that it writes.
+func captureLog(t *testing.T, record func(l *Log)) string {
+	t.Helper()
+	var b strings.Builder
+	l := NewLog(eventlog.New(slog.New(slog.NewTextHandler(&b, nil))))
+	record(l)
+	ended, stop := context.WithCancel(t.Context())
+	stop()
+	if err := l.Run(ended); err != nil {
+		t.Error(err)
+	}
+	return b.String()
+}
+
+// TestDifferentReasonsAreLoggedSeparately verifies that two reasons on one
+// route produce two log lines and two rows in /top.
+func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
+	var all []FailureCount
+	lines := captureLog(t, func(l *Log) {
+		for _, reason := range []string{
+			"Jwt is expired since 2020-09-13", "Jwt issuer is not configured", "Jwt is expired since 2021-01-01",
+		} {
+			l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/", UpstreamCluster: "a", ResponseCode: 401},
+				&failures.Failure{Cause: failures.TokenRefused, Said: reason})
+		}
+		all = l.FailureGroups()
+	})
+	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 ||
+		all[0].GroupID == all[1].GroupID {
+		t.Errorf("%s%+v", lines, all)
+	}
+}
+
+// TestClientInputIsSanitized verifies that client input cannot break out of its
+// log line or make it long, and that a multi-line error stays readable.
+func TestClientInputIsSanitized(t *testing.T) {
+	line := captureLog(t, func(l *Log) {
+		l.RecordFailure(&telemetry.Record{
+			Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret",
+			Authority: strings.Repeat("x", 10_000), RequestID: "\r\n",
+		},
+			&failures.Failure{
+				Cause: failures.TokenRefused,
+				Said:  failures.Clean("no valid key:\nkeys[0]\r\n\tkeys[1] \x00" + strings.Repeat("é", 1000)),
+			})
+	})
+	line = strings.TrimSuffix(line, "\n")
+	if strings.ContainsAny(line, "\n\r\x1b\x00\u202e") || strings.Contains(line, "secret") || len(line) > 1500 {
+		t.Errorf("%d bytes: %q", len(line), line)
+	}
+	if !strings.Contains(line, "no valid key: keys[0]; keys[1] ") {
+		t.Error(line)
+	}
+}

@@ -1,0 +1,64 @@
+package diagnosis
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/h1"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// diagnoseProtocol checks whether the endpoint failed to respond because it
+// uses a different protocol than the name of its Service port declares, and
+// updates f accordingly.
+func (c *FailureCase) diagnoseProtocolMismatch(f *failures.Failure) {
+	if c.Cause == failures.EndpointReset {
+		// Drop the socket error. It is not shown, and only a reason that is
+		// shown should distinguish failures.
+		f.Said = ""
+	}
+	expected := "HTTP/1.1"
+	if c.Record.UpstreamProtocol == "HTTP/2" {
+		expected = "HTTP/2"
+	}
+	m := message.AsMalformed(c.Err)
+	switch {
+	case c.Cause == failures.WrongProtocol:
+		f.Protocol, f.Speaks = expected, c.Detail
+	case m != nil && strings.HasSuffix(m.Reason, h1.TLSRecordReason):
+		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
+	case errors.Is(c.Err, h2.ErrNotHTTP2):
+		f.Cause, f.Protocol, f.Said = failures.WrongProtocol, expected, ""
+	case c.Host != nil && !HasClusterResponded(c.Host.Cluster()):
+		f.Protocol = expected
+	}
+}
+
+// HasResponded reports whether any endpoint of c has ever responded
+// successfully to a request. If none has, the configured protocol may be wrong.
+// It returns true without checking for a cluster with more than
+// maxHostsInspected endpoints.
+func HasClusterResponded(c *cluster.Cluster) bool {
+	hosts := c.Hosts()
+	return len(hosts) > maxHostsInspected ||
+		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
+}
+
+// plaintextErrorMessages are the messages that the TLS servers of Go, nginx and
+// Apache send, in a plaintext 400 response, when they receive a request without
+// TLS.
+var plaintextErrorMessages = [][]byte{
+	[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"),
+	[]byte("speaking plain HTTP to an SSL-enabled server port"),
+}
+
+// IsTLSRequiredResponse reports whether body, the body of a 400 response,
+// indicates that the server expects TLS.
+func IsTLSRequiredResponse(body []byte) bool {
+	return slices.ContainsFunc(plaintextErrorMessages, func(text []byte) bool { return bytes.Contains(body, text) })
+}

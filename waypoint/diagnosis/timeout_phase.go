@@ -1,0 +1,51 @@
+package diagnosis
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+const (
+	// smallBody is a size that fits into the endpoint's initial flow-control
+	// window, so the endpoint cannot have slowed the upload down.
+	smallBodyBytes = 64 << 10
+	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a
+	// reused connection any later has probably received the request.
+	keepAliveRaceWindow = 250 * time.Millisecond
+)
+
+// attributeTime sets f.Phase if a request that timed out spent most of its time
+// before the endpoint had all of it. If the client gave up, the phase also
+// determines the cause.
+func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
+	r := c.Record
+	if f.Session || f.Begun {
+		return
+	}
+	firstAttempt := cmp.Or(c.FirstAttemptStart, r.Timing.PoolWait)
+	firstSent := cmp.Or(c.FirstAttemptStart, r.Timing.UpstreamFirstTx)
+	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
+	cause := f.Cause
+	switch {
+	case r.Flags.Has(telemetry.FlagDelayInjected) && (firstAttempt == 0 || firstAttempt.Offset() > f.After/2):
+		f.Phase, cause = failures.PhaseFaultDelay, failures.FaultInjected
+	case f.Sent && firstSent.Offset() > f.After/2:
+		f.Phase = failures.PhaseBeforeSending
+	case r.GRPC:
+		// A gRPC client may keep its side of a stream open.
+	case c.AwaitingUpload, received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
+		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
+	}
+	if f.Cause == failures.NoAnswer {
+		f.Cause = cause
+	}
+}
+
+// isKeepAliveRace reports whether the endpoint closed a reused connection right
+// after the request was written to it.
+func (c *FailureCase) isKeepAliveRace(f *failures.Failure) bool {
+	return c.ReusedConnection && f.After-c.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+}

@@ -1,0 +1,54 @@
+package exchange
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"unsafe"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// cacheLineSize is the size of a CPU cache line in bytes.
+const cacheLineSize = 64
+
+// A cacheLineCounter is an access log that records which cache lines of an
+// exchange are non-zero when its request is logged.
+type cacheLineCounter struct{ usedLines []int }
+
+func (l *cacheLineCounter) Log(r *telemetry.Record) {
+	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
+	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
+	for i := 0; i < len(all); i += cacheLineSize {
+		if slices.ContainsFunc(all[i:min(len(all), i+cacheLineSize)], func(b byte) bool { return b != 0 }) {
+			l.usedLines = append(l.usedLines, i/cacheLineSize)
+		}
+	}
+}
+
+// TestExchangeCacheFootprint limits the size of an exchange and the number of
+// cache lines that a plain GET touches. With hundreds of requests in flight,
+// their state is not in the CPU cache, and cache misses dominate their cost. An
+// exchange may therefore grow only in fields that a plain request does not
+// touch. The limits are the current measurements; lower them when you shrink
+// the struct.
+func TestExchangeCacheFootprint(t *testing.T) {
+	const maxLines, maxBytes = 31, 3888
+	l := &cacheLineCounter{}
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.endpointScript = []string{"200 hello"}
+		w.compileRoute(`"route":{"cluster":"c"}`, "")
+		w.httpManager.AccessLogs = []filter.AccessLog{l}
+		w.sendRequests([]string{"GET /"})
+	})
+	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedLines),
+		unsafe.Sizeof(exchange{})/cacheLineSize, l.usedLines)
+	if len(l.usedLines) > maxLines || len(l.usedLines) == 0 {
+		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.usedLines), maxLines)
+	}
+	if n := unsafe.Sizeof(exchange{}); n > maxBytes {
+		t.Errorf("an exchange has %d bytes, and may have %d", n, maxBytes)
+	}
+}

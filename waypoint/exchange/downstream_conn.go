@@ -1,0 +1,243 @@
+package exchange
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h1"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// A Connection is a downstream connection that carries HTTP requests, usually
+// inside a tunnel.
+type Connection struct {
+	Conn          message.Conn
+	Info          *filter.Conn
+	ChainResolver ChainResolver
+	// Prefix holds the bytes that have already been read from Conn.
+	AlreadyReadBytes []byte
+	// HTTP2 is true if the client uses HTTP/2 with prior knowledge.
+	IsHTTP2 bool
+	// H2Options holds the HTTP/2 options that do not depend on the filter
+	// chain. It is used only if HTTP2 is true.
+	H2Options *h2.Options
+}
+
+// A ChainResolver finds the filter chain of a connection in the active
+// configuration.
+type ChainResolver interface {
+	// ForNewRequest returns the chain for a new request, or nil if the
+	// connection accepts no more requests. It may wait for an authorization
+	// service.
+	ForNewRequest() *compiled.Chain
+	// Current returns the chain, or nil if there is none, and the recheck
+	// result for the connection itself. It does not block.
+	Current() (*compiled.Chain, recheck.Result)
+}
+
+// isDraining reports whether the client should open a new connection for its
+// next request, because the proxy is shutting down or a guard has changed.
+func (env *Env) isDraining(c *Connection) bool {
+	_, result := c.ChainResolver.Current()
+	return env.Draining.Load() || result.Action != recheck.Keep
+}
+
+// ErrParked is returned by [Env.ServeConn] when an idle connection has released
+// its goroutine. The connection stays open, and is served on a new goroutine
+// when the client sends data.
+var ErrParked = errors.New("parked")
+
+// A parkableConn is a connection that can release its goroutine while it is
+// idle; see [h2.Parkable].
+type parkableConn interface {
+	AwaitOrPark(h2.Parkable) (parked bool)
+	// CloseIdle closes the connection once it has been idle for the given
+	// duration. Zero means never.
+	CloseIdle(after time.Duration)
+}
+
+// ServeConn serves HTTP requests on c until the connection ends. It returns
+// [ErrParked] if the connection is parked instead.
+func (env *Env) ServeConn(c *Connection) error {
+	chain := c.ChainResolver.ForNewRequest()
+	if chain == nil || chain.HTTP == nil {
+		c.Conn.Reset(message.ConnectError)
+		return errors.New("no HTTP filter chain matches the connection")
+	}
+	if c.IsHTTP2 {
+		return env.serveHTTP2(c, chain.HTTP)
+	}
+	var used connUsage
+	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
+		used.expiresAt = time.Now().Add(age)
+	}
+	if p, ok := c.Conn.(parkableConn); ok && chain.HTTP.IdleTimeout > 0 {
+		// As in Envoy, where an idle connection drains before it is closed.
+		p.CloseIdle(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
+	}
+	o := h1.Options{
+		Prefix: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10, MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
+		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: env.MemoryBudget,
+		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
+	}
+	if ignored := chain.HTTP.IgnoredUpgrades; ignored != nil {
+		o.IgnoredUpgrades = ignored
+	}
+	c.AlreadyReadBytes = nil
+	return env.serveHTTP1(c, o, used)
+}
+
+// serveHTTP1 serves an HTTP/1.1 connection that is new or is resuming after
+// being parked.
+func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connUsage) error {
+	l := http1LoopPool.Get().(*http1Loop)
+	l.env, l.c, l.connUsage = env, c, used
+	l.codec.Reset(c.Conn, o)
+	l.parkable, _ = c.Conn.(parkableConn)
+	return l.run()
+}
+
+// An http1Loop serves the requests of an HTTP/1.1 connection in sequence. It is
+// pooled and reused for other connections.
+type http1Loop struct {
+	env      *Env
+	c        *Connection
+	codec    h1.ServerConn
+	parkable parkableConn // nil if parking is unsupported
+	connUsage
+}
+
+// connUsage tracks a connection's request count and age against their limits.
+type connUsage struct {
+	requestCount uint32    // counted only if there is a limit
+	expiresAt    time.Time // zero if there is no age limit
+}
+
+var http1LoopPool = sync.Pool{New: func() any { return new(http1Loop) }}
+
+// release returns l to the pool after its connection has been closed. The last
+// exchange has ended by then, so no goroutine still refers to the stream.
+func (l *http1Loop) release() {
+	l.codec.Reset(nil, h1.Options{})
+	l.env, l.c, l.parkable = nil, nil, nil
+	http1LoopPool.Put(l)
+}
+
+// run serves requests until the connection ends or is parked. After parking, l
+// may already belong to another goroutine.
+func (l *http1Loop) run() error {
+	for {
+		if l.parkable != nil && l.awaitRequest() {
+			return ErrParked
+		}
+		if keepAlive, err := l.serveOneRequest(); !keepAlive {
+			l.codec.Close()
+			l.release()
+			return err
+		}
+	}
+}
+
+// awaitRequest waits for the headers of the next request while holding almost
+// no memory. It reports whether the connection was parked.
+func (l *http1Loop) awaitRequest() (parked bool) {
+	for !l.codec.HeadersReady() {
+		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
+			return false
+		}
+		if l.parkable.AwaitOrPark(l) {
+			return true
+		}
+		if !l.codec.ReadMoreHeaders() {
+			return false
+		}
+	}
+	return false
+}
+
+// Park implements [h2.Parkable]. Between requests the codec has no state other
+// than its options, but it would account for a quarter of an idle tunnel's
+// memory. Park therefore leaves it to the garbage collector, and resume uses a
+// new one. The final error of a resumed connection is discarded, because no
+// caller waits for it.
+func (l *http1Loop) Park() (resume func()) {
+	if l.codec.HasPartialHeaders() {
+		return func() { _ = l.run() }
+	}
+	env, c, o, used := l.env, l.c, l.codec.Options(), l.connUsage
+	c.Conn.OnReset(nil)
+	return func() { _ = env.serveHTTP1(c, o, used) }
+}
+
+// hasHeadersTimeout reports whether partially received headers are subject to
+// request_headers_timeout, which readHeadWithTimeout enforces.
+func (l *http1Loop) hasHeadersTimeout() bool {
+	chain := l.c.ChainResolver.ForNewRequest()
+	return chain == nil || chain.HTTP == nil || chain.HTTP.RequestHeadersTimeout > 0
+}
+
+// serveOne serves one request and reports whether the connection can serve
+// another.
+func (l *http1Loop) serveOneRequest() (bool, error) {
+	s, err := l.codec.Next()
+	if err != nil {
+		return false, err
+	}
+	chain := l.c.ChainResolver.ForNewRequest()
+	if chain == nil || chain.HTTP == nil {
+		s.Reset(message.ConnectError)
+		return false, errors.New("no filter chain matches the connection after a configuration update")
+	}
+	if l.env.isDraining(l.c) || l.isLastRequest(chain.HTTP.Lifetime.MaxRequests) {
+		l.codec.CloseAfter()
+	}
+	l.env.serveRequest(s, l.c.Info, false, chain, l.c.ChainResolver)
+	return l.codec.Finish(), nil
+}
+
+// isLastRequest counts a request and reports whether the connection has reached
+// its maximum age or its limit of requests. A limit of 0 means unlimited.
+func (l *connUsage) isLastRequest(requests uint32) bool {
+	if requests > 0 {
+		l.requestCount++
+	}
+	return requests > 0 && l.requestCount >= requests || !l.expiresAt.IsZero() && !time.Now().Before(l.expiresAt)
+}
+
+func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
+	o := http.HTTP2Options(*c.H2Options, compiled.ConnectionLifetime{})
+	o.EnableConnectProtocol = http.HTTP2.AllowConnect
+	var conn *h2.Conn
+	conn = h2.NewServer(c.Conn, o, func(s *h2.Stream) {
+		chain := c.ChainResolver.ForNewRequest()
+		if env.isDraining(c) {
+			// The client sends its next request in a new tunnel, to another
+			// replica if it knows one.
+			conn.Shutdown(0)
+		}
+		if chain == nil || chain.HTTP == nil {
+			// Make the client open a new tunnel. On this connection it would
+			// retry forever.
+			conn.Shutdown(0)
+			s.Reset(message.RefusedStream)
+			return
+		}
+		env.serveRequest(s, c.Info, false, chain, c.ChainResolver)
+	})
+	return conn.ServeWithPrefix(c.AlreadyReadBytes)
+}
+
+// ServeStream serves one request on a stream of a connection that the caller
+// manages, such as a CONNECT request on the HBONE port. chain is the chain that
+// chains returned for the request.
+//
+// Filters work on a copy of info, so concurrent streams may share it.
+// info.State must not be modified.
+func (env *Env) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
+	env.serveRequest(s, info, true, chain, chains)
+}

@@ -1,0 +1,85 @@
+package exchange
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// TestReleaseClearsRequestData verifies that a pooled exchange does not leak
+// one client's claims, principal or headers to the next request.
+func TestReleaseClearsRequestData(t *testing.T) {
+	env := &Env{}
+	e := env.exchangePool.get()
+	e.env, e.downstream, e.chain = env, stubStream{}, &compiled.Chain{}
+	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
+	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
+	e.req.Fields.AppendID(header.Authorization, "Bearer somebody")
+	e.resp.CopyFrom(&e.req)
+	e.checkedChain = e.chain
+	e.release()
+	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
+		t.Errorf("the claims of the last request: %v", v)
+	}
+	if v, ok := e.x.State.Get(filter.PeerPrincipalKey); ok {
+		t.Errorf("the principal of the last request: %v", v)
+	}
+	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
+		t.Errorf("%d fields of the last request", n)
+	}
+	if e.checkedChain != nil || e.chainResolver != nil || e.x.Conn != nil {
+		t.Error("the configuration or the connection of the last request")
+	}
+}
+
+// TestLateTimerSparesNextRequest verifies that a timer that fires after its
+// request has ended does not abort the next request.
+func TestLateTimerSparesNextRequest(t *testing.T) {
+	for name, begin := range map[string]func(d *deadlines){
+		"a timer": func(d *deadlines) { d.startTimer(time.Hour, maxStreamDuration).Stop() },
+		"the route's": func(d *deadlines) {
+			d.routeLimit = time.Hour
+			d.markRequestComplete(1)
+			d.stopRouteTimeout()
+		},
+		"an idle timeout":   func(d *deadlines) { d.startIdleTimer(time.Hour, streamIdleTimeout).Stop() },
+		"an attempt's idle": func(d *deadlines) { d.startIdleTimer(time.Hour, perTryIdleTimeout).Stop() },
+	} {
+		d := &deadlines{}
+		begin(d)
+		generation := d.generation
+		d.release()
+		ended := false
+		d.OnAbort(func() { ended = true })
+		d.expire(generation, maxStreamDuration)
+		if expired := d.expiredReason(); ended || expired != nil {
+			t.Errorf("%s of the last request: ended %v, by %v", name, ended, expired)
+		}
+	}
+}
+
+// TestPoolTracksExchangesWeakly verifies that the pool lists every live
+// exchange, and does not keep any from being garbage collected.
+func TestPoolTracksExchangesWeakly(t *testing.T) {
+	var x exchangePool
+	const n = 100
+	held := make([]*exchange, n)
+	for i := range held {
+		held[i] = x.get()
+	}
+	if got := len(x.liveExchanges()); got != n {
+		t.Errorf("%d of %d are known", got, n)
+	}
+	runtime.KeepAlive(held) // collectable after this point
+	for end := time.Now().Add(10 * time.Second); len(x.liveExchanges()) > 0; runtime.GC() {
+		if time.Now().After(end) {
+			t.Fatalf("%d are kept", len(x.liveExchanges()))
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package exchange
+
+import (
+	"cmp"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// failureInfo holds the facts about a failure that are known when the request
+// ends. exchange.diagnose derives the remaining details from them.
+type failureInfo struct {
+	cause failures.Cause
+	// status is the HTTP status of the local reply before any conversion to
+	// gRPC, or 0 if there is none.
+	status           int
+	reason           string
+	err              error         // the upstream error
+	host             *cluster.Host // the host that failed to connect or respond
+	expiredTimeout   *endReason
+	poolLimitSetting string // the connection pool limit that was hit
+
+	// See the fields with the same names in [diagnosis.Case].
+	firstAttemptStart telemetry.RelativeTime
+	reusedConnection  bool
+	isRedirectLoop    bool
+}
+
+// recordReplyFailure records the local reply r as a failure if it has an HTTP
+// or gRPC error status. A route may be configured to reply with any status.
+func (e *exchange) recordReplyFailure(r *filter.Reply) {
+	code, _ := r.GRPCStatus.Code()
+	if r.Status >= http.StatusBadRequest || code > 0 {
+		t := e.ensureRarelyUsedState()
+		t.cause, t.status, t.reason = r.Cause, r.Status, r.Reason
+	}
+}
+
+// diagnose determines why the request failed, and adds the result to its record
+// and to the failure log. A denial by policy is not a failure.
+func (e *exchange) diagnoseFailure() {
+	t, r := &e.ensureRarelyUsedState().failureInfo, &e.rec
+	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {
+		return
+	}
+	if t.status == 0 && t.cause == failures.Unknown {
+		switch {
+		case e.phase == phaseSendingResponse:
+			// The client canceled a response that had already started.
+			return
+		case e.phase != phaseComplete:
+			t.cause = failures.NoAnswer
+		default:
+			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError &&
+				!telemetry.ServerError(code) {
+				// The application rejected the request, which is not a failure.
+				return
+			}
+			t.cause = failures.EndpointError
+		}
+	}
+	c := diagnosis.FailureCase{
+		Cause: t.cause, Record: r, Status: t.status, Detail: t.reason, Err: t.err, Request: &e.req,
+		Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		AwaitingUpload: e.isAwaitingUpload(), ReusedConnection: t.reusedConnection, IsRedirectLoop: t.isRedirectLoop,
+		FirstAttemptStart: t.firstAttemptStart,
+	}
+	if t.cause == failures.NoService {
+		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
+		c.Listener = e.cluster.Config().InternalListener
+	}
+	c.Timeout, c.LimitSettingName = e.exceededLimit()
+	e.env.FailureLog.Diagnose(&c)
+}
+
+// isAwaitingUpload reports whether the request ended while the proxy was
+// waiting for more of its body, and not for the endpoint to accept the data.
+func (e *exchange) isAwaitingUpload() bool {
+	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
+		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
+		return false
+	}
+	e.body.mu.Lock()
+	defer e.body.mu.Unlock()
+	return !e.body.writeFailed && (e.body.pumpStarted || e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0)
+}
+
+// checkRedirectLoop records a failure if the redirect with the given status
+// leads to an endless series of redirects.
+func (e *exchange) checkRedirectLoop(status int) {
+	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
+		HasClientCert: e.x.Conn.TLS}) {
+		t := e.ensureRarelyUsedState()
+		t.cause, t.status, t.isRedirectLoop = failures.ConfiguredAnswer, status, true
+	}
+}
+
+// exceededLimit returns the duration of the timeout that expired and the name
+// of its setting. For a connection pool limit, it returns only the name.
+func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
+	var forward route.Forward
+	if e.route != nil && e.route.Forward != nil {
+		forward = *e.route.Forward
+	}
+	k := e.cold.expiredTimeout
+	if k != nil {
+		setting = k.explanation
+	}
+	switch k {
+	case routeTimeout:
+		if limit = e.routeLimit; forward.Timeout != limit {
+			setting = "grpc-timeout"
+		}
+	case perTryTimeout:
+		limit = e.perTryLimit
+	case perTryIdleTimeout:
+		limit = e.retry.policy.PerTryIdleTimeout
+	case streamIdleTimeout:
+		if limit = e.http.StreamIdleTimeout; forward.IdleTimeout > 0 {
+			limit, setting = forward.IdleTimeout, "idle_timeout"
+		}
+	case maxStreamDuration:
+		if limit = e.http.MaxStreamDuration; forward.MaxStreamDuration > 0 {
+			limit = forward.MaxStreamDuration
+		}
+	case upstreamMaxStreamDuration:
+		limit = e.cluster.Config().MaxStreamDuration
+	case configChanged:
+		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
+	case filterTimeout: // only the filter knows the duration
+	case requestTimeout:
+		limit = e.http.RequestTimeout
+	default:
+		if e.cold.cause == failures.SlowClient {
+			return e.http.RequestHeadersTimeout, "request_headers_timeout"
+		}
+		return 0, e.cold.poolLimitSetting
+	}
+	return limit, setting
+}

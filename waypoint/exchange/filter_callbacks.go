@@ -1,0 +1,166 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// The exported methods in this file implement [filter.Callbacks], and are
+// documented there.
+var _ filter.Callbacks = (*exchange)(nil)
+
+func (e *exchange) PerRoute(name string) any {
+	r := e.matchRoute()
+	if r == nil {
+		return nil
+	}
+	return r.FilterConfig(name, e.weightedCluster)
+}
+
+func (e *exchange) Route() (any, string) {
+	r := e.matchRoute()
+	if r == nil {
+		return nil, ""
+	}
+	return r, e.clusterName(r)
+}
+
+func (e *exchange) ClearRoute() { e.route, e.routed, e.weightedCluster = nil, false, nil }
+
+func (e *exchange) HasBody() bool {
+	if e.x.Response != nil {
+		return !e.noResponseBody
+	}
+	return !e.noBody
+}
+
+// currentBody returns the body filter chain of the message that the filters are
+// processing, which is the response if there is one and the request otherwise.
+func (e *exchange) currentBody() *bodyFilterChain {
+	if e.x.Response != nil {
+		return e.responseBody()
+	}
+	return &e.body.bodyFilterChain
+}
+
+func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
+	if e.HasBody() {
+		p := e.currentBody()
+		p.filters = append(p.filters, b)
+	}
+}
+
+func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
+	switch {
+	case !e.HasBody():
+		return nil, true, nil
+	case e.x.Response != nil:
+		return e.readResponseBody(limit)
+	}
+	return e.readRequestBody(limit)
+}
+
+// readRequestBody implements ReadBody for the request. A stream timeout or a
+// client reset interrupts the read.
+func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
+	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete &&
+		!e.body.hasReplacement() {
+		e.sendContinue()
+	}
+	down := e.downstream
+	if !e.OnAbort(func() { stopReading(down) }) {
+		return nil, false, errRequestAborted
+	}
+	defer e.OnAbort(nil)
+	defer e.invalidateClock()
+	err = e.body.readAhead(e.body.source(), limit, e.env.MemoryBudget, func(n int, _ error) {
+		if !e.body.hasReplacement() {
+			e.rec.BytesReceived += uint64(n)
+		}
+		e.markActive()
+	})
+	if err != nil {
+		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // this error is never wrapped
+		e.body.recordReadError(err)
+		return nil, false, err
+	}
+	if e.body.complete {
+		e.stopRequestTimeout()
+	}
+	body, complete = e.body.peek(limit)
+	return body, complete, nil
+}
+
+// errRequestAborted means that the client has disconnected or the request has
+// timed out.
+var errRequestAborted = errors.New("client is no longer waiting for the response")
+
+// responseBody returns the body filter chain of the response. It is allocated
+// on first use, because few responses need it.
+func (e *exchange) responseBody() *bodyFilterChain {
+	if e.responseFilters == nil {
+		e.responseFilters = &bodyFilterChain{}
+	}
+	if e.cold != nil && e.cold.localReplyBody != "" { // a local reply's body is complete
+		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
+			e.cold.localReplyBody...), true
+		e.cold.localReplyBody = ""
+	}
+	return e.responseFilters
+}
+
+// readResponseBody implements ReadBody while the filters are processing the
+// response headers.
+func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
+	p := e.responseBody()
+	if p.readErr == nil {
+		from := p.sourceOr(e.lease.Stream)
+		p.readErr = p.readAhead(from, limit, e.env.MemoryBudget, func(n int, err error) {
+			if !p.hasReplacement() {
+				e.rec.UpstreamWireBytesReceived += uint64(n)
+			}
+			e.markActive()
+			e.invalidateClock()
+			if err == io.EOF {
+				e.recordResponseEnd(from.Trailer())
+			}
+		})
+	}
+	if p.readErr != nil {
+		return nil, false, p.readErr
+	}
+	body, complete = p.peek(limit)
+	return body, complete, nil
+}
+
+func (e *exchange) Trailer() *header.Fields {
+	if !e.HasBody() {
+		return nil
+	}
+	return e.currentBody().trailer
+}
+
+func (e *exchange) OnEnd(f func()) {
+	r := e.ensureRarelyUsedState()
+	r.endCallbacks = append(r.endCallbacks, f)
+}
+
+func (e *exchange) HoldMemory(n int) bool {
+	if !e.env.MemoryBudget.Hold(int64(n)) {
+		return false
+	}
+	e.ensureRarelyUsedState().reservedBytes += int64(n)
+	return true
+}
+
+func (e *exchange) NewReservation() *filter.Reservation {
+	r := filter.NewReservation(e.env.MemoryBudget)
+	e.OnEnd(r.Close)
+	return r
+}
+
+func (e *exchange) InjectTrace(request *message.Head) { e.span.Inject((*traceCarrier)(request)) }

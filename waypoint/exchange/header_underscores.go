@@ -1,0 +1,64 @@
+package exchange
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// An underscoreFilter implements headers_with_underscores_action. Many servers
+// treat an underscore like a dash, so they could mistake a client's X_User for
+// the X-User that a filter has checked. The check is not in the codecs, because
+// a connection may be older than the setting.
+type underscoreFilter struct{ rejectsRequest bool }
+
+// checkUnderscores drops or rejects request headers with an underscore in their
+// name, and adds a body filter that does the same for the trailers. It returns
+// false if it has rejected the request.
+func (e *exchange) checkUnderscores() bool {
+	u := underscoreFilter{rejectsRequest: e.http.RejectUnderscores}
+	if u.apply(&e.req.Fields) {
+		e.AddBodyFilter(u)
+		return true
+	}
+	if e.downstream.Version() == message.HTTP2 { // Envoy resets the stream without a reply
+		e.env.Stats.Malformed.Add(1)
+		e.rec.ResponseCodeDetails = "http2.unexpected_underscore"
+		e.downstream.Reset(message.ProtocolError)
+		return false
+	}
+	if c, ok := e.downstream.(http1Stream); ok {
+		c.CloseAfter()
+	}
+	e.sendLocalReply(e.malformedReply(&message.MalformedError{
+		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",
+	}))
+	return false
+}
+
+// apply handles the headers in f that have an underscore in their name. If
+// u.reject is set, it returns false if there are any. Otherwise it removes them
+// and returns true.
+func (u underscoreFilter) apply(f *header.Fields) bool {
+	hasUnderscore := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
+	if !u.rejectsRequest {
+		f.DelFunc(hasUnderscore)
+		return true
+	}
+	return !slices.ContainsFunc(f.All(), func(l header.Field) bool { return hasUnderscore(&l) })
+}
+
+// Data implements [filter.BodyFilter]. It checks only the trailers.
+func (u underscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if trailers != nil && !u.apply(trailers) {
+		return nil, &filter.Reply{
+			Status: http.StatusBadRequest, Details: "unexpected_underscore",
+			Body: http.StatusText(http.StatusBadRequest),
+		}
+	}
+	return p, nil
+}

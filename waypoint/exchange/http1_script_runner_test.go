@@ -1,0 +1,476 @@
+package exchange
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+var updateGolden = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
+
+// TestScenarios runs the scripts in testdata/*.txt. Each section that starts
+// with "#" describes one HTTP/1.1 client connection to a cluster with one
+// endpoint:
+//
+//	route JSON            fields of the route's action
+//	answers JSON          fields of the route, instead of an action
+//	host JSON             fields of the virtual host
+//	chain NAME [VALUE]    a connection manager setting; see scenarioSettings
+//	cluster NAME [VALUE]  a cluster setting; see scenarioSettings
+//	filter NAME [VALUE]   a filter of the chain; see simpleFilters
+//	shows NAME …          additional headers to print in "<" lines
+//	> METHOD PATH [NAME:VALUE …] [BODY]
+//	                      a request; a body that ends with "…" is never
+//	                      completed, and x*70000 repeats a character
+//	endpoint ACTION       the endpoint's action for the next attempt;
+//	                      see serveEndpoint
+//	copy ACTION           the action of the endpoint of mirror cluster "m"
+//	< STATUS [NAME:VALUE …] [BODY]
+//	                      the response, with content-length and the shown headers
+//	= CODE FLAGS DETAILS  the log entry, with the number of attempts
+//	~ METHOD PATH HOST BODY
+//	                      the request that cluster "m" received
+//
+// The -update flag rewrites the lines that start with "<", "=" and "~". Time is
+// simulated.
+func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runScenario) }
+
+// runScriptFiles calls play for each section of the files that match pattern,
+// and verifies that the output equals the section.
+func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
+	files, err := filepath.Glob(pattern)
+	if err != nil || len(files) == 0 {
+		t.Fatal("no scenarios", err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sections := strings.SplitAfter(string(text), "\n\n")
+		for i, s := range sections {
+			if !strings.HasPrefix(s, "#") {
+				continue
+			}
+			t.Run(strings.TrimSpace(s[1:strings.IndexByte(s, '\n')]), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { sections[i] = play(t, s) })
+				if sections[i] != s && !*updateGolden {
+					t.Errorf("%s: want\n%s\ngot\n%s", file, s, sections[i])
+				}
+			})
+		}
+		if *updateGolden {
+			if err := os.WriteFile(file, []byte(strings.Join(sections, "")), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// runScenario runs one section, and returns it with the actual result lines.
+func runScenario(t *testing.T, section string) string {
+	w := newTestEnv(t)
+	var out strings.Builder
+	var requests []string
+	for line := range strings.Lines(section) {
+		word, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		switch word {
+		case "endpoint":
+			w.endpointScript = append(w.endpointScript, rest)
+		case "copy":
+			w.mirrorScript = append(w.mirrorScript, rest)
+		case ">":
+			requests = append(requests, rest)
+		case "<", "=", "~":
+			continue
+		default:
+			w.applyConfigLine(word, rest)
+		}
+		if word != "" {
+			out.WriteString(line)
+		}
+	}
+	w.compileConfiguredRoute()
+	out.WriteString(w.sendRequests(requests))
+	if strings.HasSuffix(section, "\n\n") {
+		out.WriteString("\n")
+	}
+	return out.String()
+}
+
+// configure applies one configuration line of a script. It returns false if
+// word is not a configuration keyword.
+func (w *testEnv) applyConfigLine(word, rest string) bool {
+	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
+	switch word {
+	case "route":
+		w.actionJSON = "," + bare
+	case "answers":
+		w.routeJSON = bare
+	case "host":
+		w.virtualHostJSON = "," + bare
+	case "chain", "cluster":
+		name, value, _ := strings.Cut(rest, " ")
+		scenarioSettings[word+" "+name](w, value)
+	case "shows":
+		w.shownHeaders = strings.Fields(rest)
+	case "filter":
+		addFilter(w.httpManager, rest)
+	default:
+		return false
+	}
+	return true
+}
+
+func testFilterByName(words string) compiled.Filter {
+	if f := simpleFilters[words]; f != nil {
+		return compiled.NewFilter(f)
+	}
+	name, value, _ := strings.Cut(words, " ")
+	return compiled.NewFilter(filterFactories[name](value))
+}
+
+// compileConfiguredRoute compiles the route and virtual host that configure has
+// collected.
+func (w *testEnv) compileConfiguredRoute() {
+	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.actionJSON+`}`), w.virtualHostJSON)
+}
+
+// A testEnv provides the filter chain, the endpoint and the access log for a
+// test connection.
+type testEnv struct {
+	t               *testing.T
+	httpManager     *compiled.HTTPManager
+	cluster         *compiled.Cluster
+	shownHeaders    []string // response headers to print
+	budget          *h2.Budget
+	chain           compiled.Chain // wraps http
+	clientUsesHTTP2 bool           // the client uses HTTP/2
+	onHBONEPort     bool           // the client does not use a tunnel
+	memoryExhausted bool           // no memory for another request
+	usesTLS         bool           // the connection itself uses TLS
+
+	actionJSON, routeJSON, virtualHostJSON string // parts of the route configuration
+
+	connections    sync.WaitGroup
+	mu             sync.Mutex
+	endpointScript []string // remaining actions of the endpoint
+	mirrorScript   []string // remaining actions of cluster "m"
+	logLines       []string
+	mirroredLines  []string
+}
+
+func newTestEnv(t *testing.T) *testEnv {
+	w := &testEnv{t: t}
+	w.cluster = &compiled.Cluster{Name: "c",
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: unreachableBreakerLimit, MaxPending: unreachableBreakerLimit, MaxRequests: unreachableBreakerLimit, MaxRetries: unreachableBreakerLimit,
+		},
+		Endpoints: []*compiled.Endpoint{{
+			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
+			Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+		}},
+	}
+	w.httpManager = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
+		ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
+		AccessLogs: []filter.AccessLog{w}}
+	w.chain.HTTP = w.httpManager
+	return w
+}
+
+// unlimited is a circuit breaker limit that tests never reach.
+const unreachableBreakerLimit = 1 << 30
+
+// compileRoute compiles a virtual host with one route. action and host are JSON
+// fields of the route and the virtual host.
+func (w *testEnv) compileRoute(action, host string) {
+	rc := &routev3.RouteConfiguration{}
+	if !strings.HasPrefix(action, `"match"`) {
+		action = `"match":{"prefix":"/"},` + action
+	}
+	routes := `[{` + action + `}]`
+	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":`+routes+host+`}]}`),
+		rc); err != nil {
+		w.t.Fatal(err)
+	}
+	var err error
+	if w.httpManager.Routes, _, err = route.Compile(rc, route.Options{}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *testEnv) ForNewRequest() *compiled.Chain { return &w.chain }
+
+func (w *testEnv) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
+
+func (w *testEnv) Log(r *telemetry.Record) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.logLines = append(w.logLines, fmt.Sprintf("= %d %v %s attempts=%d received=%d sent=%d",
+		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
+}
+
+// popAction removes and returns the first action of script.
+func (w *testEnv) popScriptAction(script *[]string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(*script) == 0 {
+		return "nothing was said of this attempt"
+	}
+	do := (*script)[0]
+	*script = (*script)[1:]
+	return do
+}
+
+// DialContext connects to the scripted endpoint at address.
+func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	script := &w.endpointScript
+	if address == mirrorAddress {
+		script = &w.mirrorScript
+	}
+	w.mu.Lock()
+	action := ""
+	if len(*script) > 0 {
+		action = (*script)[0]
+	}
+	w.mu.Unlock()
+	switch action {
+	case "refuses":
+		w.popScriptAction(script)
+		return nil, errors.New("connection refused")
+	case "hangs":
+		w.popScriptAction(script)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	local, remote := net.Pipe()
+	w.connections.Go(func() { w.serveEndpoint(remote, script) })
+	return local, nil
+}
+
+// serveEndpoint reads requests from c and handles each with the next action of
+// script.
+func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
+	defer func() { _ = c.Close() }()
+	in := bufio.NewReader(c)
+	for {
+		r, err := http.ReadRequest(in)
+		if err != nil {
+			return
+		}
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return
+		}
+		if script == &w.mirrorScript {
+			w.mu.Lock()
+			w.mirroredLines = append(w.mirroredLines, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method,
+				r.RequestURI, r.Host, abbreviateTrailingRepeat(string(body)))))
+			w.mu.Unlock()
+		}
+		action, rest, _ := strings.Cut(w.popScriptAction(script), " ")
+		switch action {
+		case "closes":
+			return
+		case "says": // sends raw bytes and closes
+			fmt.Fprint(c, strings.ReplaceAll(rest, "|", "\r\n"))
+			return
+		case "waits":
+			time.Sleep(mustParseDuration(rest))
+			fmt.Fprint(c, "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nlate")
+		case "echoes":
+			got := r.Method + " " + abbreviateTrailingRepeat(string(body))
+			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(got), got)
+		case "sees": // echoes the target and the named headers
+			got := r.Method + " " + r.RequestURI + " " + r.Host
+			for _, name := range strings.Fields(rest) {
+				got += fmt.Sprintf(" %s:%s", name, strings.Join(r.Header.Values(name), ","))
+			}
+			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(got), got)
+		default:
+			fmt.Fprintf(c, "HTTP/1.1 %s Told\r\ncontent-length: %d\r\n\r\n%s", action, len(rest), rest)
+		}
+	}
+}
+
+// compressTrailingRun abbreviates a run of more than 50 equal characters at the
+// end of s, as in "x*70000".
+func abbreviateTrailingRepeat(s string) string {
+	if s == "" {
+		return s
+	}
+	last := s[len(s)-1:]
+	bare := strings.TrimRight(s, last)
+	if n := len(s) - len(bare); n > 50 {
+		return fmt.Sprintf("%s%s*%d", bare, last, n)
+	}
+	return s
+}
+
+// mirrorAddress is the address of the endpoint of mirror cluster "m".
+const mirrorAddress = "10.0.0.2:80"
+
+// sendRequests sends requests on one connection, and returns the responses, log
+// entries and mirrored requests in script form.
+func (w *testEnv) sendRequests(requests []string) string {
+	var out strings.Builder
+	w.withClientConn(func(client net.Conn) {
+		in := bufio.NewReader(client)
+		for _, r := range requests {
+			out.WriteString(w.roundTrip(client, in, r))
+			synctest.Wait()
+			w.mu.Lock()
+			for _, l := range slices.Concat(w.logLines, w.mirroredLines) {
+				out.WriteString(l + "\n")
+			}
+			w.logLines, w.mirroredLines = nil, nil
+			w.mu.Unlock()
+		}
+	})
+	return out.String()
+}
+
+// withClientConn starts the proxy and calls do with a client connection. It
+// then checks that no gauge or reservation has leaked.
+func (w *testEnv) withClientConn(do func(client net.Conn)) {
+	logger := slog.New(slog.DiscardHandler)
+	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: w.cluster.CircuitBreakers,
+		Endpoints: []*compiled.Endpoint{{
+			Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
+			Hops: []compiled.Hop{{Dial: mirrorAddress}},
+		}}}
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
+	env := &Env{
+		Clusters: m, Logger: logger, MemoryBudget: w.budget,
+		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+	}
+	client, server := net.Pipe()
+	served := make(chan struct{})
+	go func() {
+		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, Info: &filter.Conn{
+			Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
+		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // fails when the client closes
+		close(served)
+	}()
+	do(client)
+	synctest.Wait()
+	_ = client.Close()
+	<-served
+	c, copied := m.Get("c"), m.Get("m")
+	m.Close()
+	w.connections.Wait()
+	synctest.Wait() // a mirror may still be releasing its stream
+	checkGaugesZero(w.t, &env.Stats)
+	checkGaugesZero(w.t, &c.Stats)
+	checkGaugesZero(w.t, &copied.Stats)
+	if w.budget != nil && (w.budget.HeldBytes() != 0 || w.budget.QueuedBytes() != 0) {
+		w.t.Errorf("%d and %d bytes are still counted when all is over", w.budget.HeldBytes(), w.budget.QueuedBytes())
+	}
+}
+
+// A readStoppingConn is a connection that can stop reading while it continues
+// to write, like an HBONE tunnel.
+type readStoppingConn struct {
+	message.Conn
+	c net.Conn
+}
+
+// StopReading implements [message.ReadStopper].
+func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
+
+// checkGaugesZero fails the test unless every atomic.Int64 field of the struct
+// that stats points to is zero.
+func checkGaugesZero(t *testing.T, stats any) {
+	t.Helper()
+	v := reflect.ValueOf(stats).Elem()
+	for i := range v.NumField() {
+		if n, ok := v.Field(i).Addr().Interface().(*atomic.Int64); ok && n.Load() != 0 {
+			t.Errorf("%T.%s is %d when all is over", stats, v.Type().Field(i).Name, n.Load())
+		}
+	}
+}
+
+func (w *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string {
+	words := strings.Fields(request)
+	head, host, body, more := words[0]+" "+words[1]+" HTTP/1.1\r\n", "a", "", false
+	for _, word := range words[2:] {
+		name, value, ok := strings.Cut(word, ":")
+		switch {
+		case ok && name == "host":
+			host = value
+			continue
+		case ok:
+			head += name + ": " + value + "\r\n"
+			continue
+		}
+		body, more = strings.CutSuffix(word, "…")
+		if one, times, ok := strings.Cut(body, "*"); ok {
+			n, _ := strconv.Atoi(times)
+			body = strings.Repeat(one, n)
+		}
+	}
+	length := len(body)
+	if more {
+		length += 10
+	}
+	go fmt.Fprintf(c, "%shost: %s\r\ncontent-length: %d\r\n\r\n%s", head, host, length, body)
+	before := ""
+	resp, err := http.ReadResponse(in, &http.Request{Method: words[0]})
+	for err == nil && resp.StatusCode < 200 && resp.StatusCode != http.StatusSwitchingProtocols {
+		before += fmt.Sprintf("< %d\n", resp.StatusCode)
+		resp, err = http.ReadResponse(in, &http.Request{Method: words[0]})
+	}
+	if err != nil {
+		return before + "< nothing\n"
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(resp.Body)
+	out := before + fmt.Sprint("< ", resp.StatusCode)
+	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"}, w.shownHeaders...) {
+		if v := resp.Header.Get(name); v != "" {
+			out += " " + strings.ToLower(name) + ":" + v
+		}
+	}
+	if len(text) > 0 {
+		out += " " + strconv.Quote(abbreviateTrailingRepeat(string(text)))
+	}
+	if err != nil {
+		out += ", cut off"
+	}
+	return out + "\n"
+}

@@ -1,0 +1,193 @@
+package exchange
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// logFunc adapts a function to [filter.AccessLog].
+type logFunc func(*telemetry.Record)
+
+func (f logFunc) Log(r *telemetry.Record) { f(r) }
+
+// newTestMetadata returns metadata in which the key "from" of the namespace
+// "mine" is set to origin.
+func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
+	t.Helper()
+	m := &corev3.Metadata{}
+	if err := protojson.Unmarshal([]byte(`{"filter_metadata":{"mine":{"from":"`+origin+`"}}}`), m); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// TestRecordExposesMetadataAndHeaders verifies that an access log can read the
+// metadata of the request, route, virtual host, cluster and endpoint, and can
+// list all headers with the pseudo-headers first.
+func TestRecordExposesMetadataAndHeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,
+			`,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
+		w.cluster.Metadata = newTestMetadata(t, "cluster")
+		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
+		w.httpManager.Filters = []compiled.Filter{compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Metadata.SetString("mine", "from", "filter")
+			x.State.Set("who", "me", filter.NotShared)
+			return filter.Continue
+		}))}
+		seen := 0
+		w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+			seen++
+			for source, want := range map[telemetry.MetadataSource]string{
+				telemetry.MetadataRequest: "filter", telemetry.MetadataRoute: "route",
+				telemetry.MetadataVirtualHost: "host", telemetry.MetadataCluster: "cluster",
+				telemetry.MetadataUpstreamHost: "endpoint",
+			} {
+				if got := r.Metadata.Lookup(source, "mine", []string{"from"}).GetStringValue(); got != want {
+					t.Errorf("metadata of the %s: %q", want, got)
+				}
+				if got := r.Metadata.Lookup(source, "none", nil); got != nil {
+					t.Errorf("metadata that is not there: %v", got)
+				}
+			}
+			if s, ok := r.FilterState.Plain("who"); s != "me" || !ok {
+				t.Errorf("filter state %q", s)
+			}
+			if _, ok := r.FilterState.Field("who", "a"); ok {
+				t.Error("a text has no fields")
+			}
+			for headers, want := range map[telemetry.Headers]string{
+				r.RequestHeaders:  ":authority=a :path=/a :method=POST :scheme=http x-a=1 x-a=2",
+				r.ResponseHeaders: ":status=200 content-length=5",
+			} {
+				var got []string
+				headers.(telemetry.HeaderLines).Lines(func(name, value string) bool {
+					if !slices.Contains([]string{"date", "x-forwarded-proto", "x-forwarded-for"}, name) &&
+						(name != "content-length" || strings.HasPrefix(got[0], ":status")) {
+						got = append(got, name+"="+value)
+					}
+					return true
+				})
+				if s := strings.Join(got, " "); s != want {
+					t.Errorf("lines %s, want %s", s, want)
+				}
+				first := 0
+				headers.(telemetry.HeaderLines).Lines(func(string, string) bool { first++; return false })
+				if first != 1 {
+					t.Errorf("%d lines for who wants one", first)
+				}
+			}
+		})}
+		w.endpointScript = []string{"200 hello"}
+		w.sendRequests([]string{"POST /a x-a:1 x-a:2"})
+		if seen != 1 {
+			t.Errorf("%d records", seen)
+		}
+
+		// A request that is rejected before routing has no route, cluster or
+		// endpoint metadata.
+		w = newTestEnv(t)
+		w.compileRoute(`"route":{"cluster":"c"}`, "")
+		w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+			for _, source := range []telemetry.MetadataSource{
+				telemetry.MetadataRoute, telemetry.MetadataVirtualHost, telemetry.MetadataCluster,
+				telemetry.MetadataUpstreamHost,
+			} {
+				if v := r.Metadata.Lookup(source, "mine", nil); v != nil {
+					t.Errorf("metadata %v", v)
+				}
+			}
+		})}
+		w.sendRequests([]string{"GET / upgrade:other connection:upgrade"})
+	})
+}
+
+// TestInvalidHTTP2TargetsAreRejected verifies that invalid authorities and
+// paths are rejected before policies see them. HTTP/2 can carry targets that
+// HTTP/1.1 cannot express.
+func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
+	for _, c := range []struct{ method, authority, path, want string }{
+		{"GET", "a", "/", "200"},
+		{"GET", "a,b", "/", "400 invalid_authority"},
+		{"GET", "[::1", "/", "400 invalid_authority"},
+		{"GET", "", "/", "400 missing_host_header"},
+		{"GET", "a", "a", "PROTOCOL_ERROR"},
+		{"OPTIONS", "a", "*", "404 absolute_path_rejected"},
+	} {
+		status, details := "", ""
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			w.compileRoute(`"route":{"cluster":"c"}`, "")
+			w.endpointScript, w.clientUsesHTTP2 = []string{"200"}, true
+			w.httpManager.AccessLogs = []filter.AccessLog{
+				logFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
+			}
+			w.withClientConn(func(client net.Conn) {
+				status = sendHTTP2Request(t, client, c.method, c.authority, c.path)
+			})
+		})
+		if got := strings.TrimSpace(status + " " + strings.TrimPrefix(details, "via_upstream")); got != c.want {
+			t.Errorf("%s %q %q: %s, want %s", c.method, c.authority, c.path, got, c.want)
+		}
+	}
+}
+
+// sendHTTP2Request sends a request with the given pseudo-headers, omitting
+// empty ones. It returns the response status or the reset code.
+func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) (status string) {
+	t.Helper()
+	f := http2.NewFramer(c, c)
+	var block strings.Builder
+	e := hpack.NewEncoder(&block)
+	for _, p := range [][2]string{
+		{":method", method}, {":scheme", "http"}, {":authority", authority}, {":path", path},
+	} {
+		if p[1] != "" {
+			if err := e.WriteField(hpack.HeaderField{Name: p[0], Value: p[1]}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	go func() { // the pipe is unbuffered
+		_, _ = io.WriteString(c, http2.ClientPreface)
+		_ = f.WriteSettings()
+		_ = f.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: 1, BlockFragment: []byte(block.String()), EndStream: true, EndHeaders: true,
+		})
+	}()
+	d := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
+		if h.Name == ":status" {
+			status = h.Value
+		}
+	})
+	for status == "" {
+		frame, err := f.ReadFrame()
+		if err != nil {
+			return fmt.Sprint(err)
+		}
+		switch frame := frame.(type) {
+		case *http2.HeadersFrame:
+			if _, err := d.Write(frame.HeaderBlockFragment()); err != nil {
+				t.Fatal(err)
+			}
+		case *http2.RSTStreamFrame:
+			return frame.ErrCode.String()
+		}
+	}
+	return status
+}

@@ -1,0 +1,434 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+	"runtime/debug"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// replayLimit is the size up to which a request body is always buffered for a
+// retry, and is sent without a separate goroutine if it has already arrived.
+// Larger bodies are buffered only if reserveForRetry allows it.
+const replayLimitBytes = 64 << 10
+
+// delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
+// a request after the response is complete, before its connection is closed. It
+// corresponds to Envoy's delayed_close_timeout.
+const delayedCloseTimeout = time.Second
+
+// A requestBody forwards the request body from the client to the current
+// attempt.
+//
+// If the whole body has already arrived, the request's goroutine sends it.
+// Otherwise a separate goroutine, the pump, copies from the client to the
+// upstream stream until the body ends. The pump may outlive an attempt, but it
+// writes to only one.
+type requestBody struct {
+	e *exchange
+
+	// The chain's buffer holds everything read so far for a retry, unless the
+	// body is too large.
+	bodyFilterChain
+	none        bool // the request has no body
+	discarded   bool
+	pumpStarted bool // the pump goroutine was started
+	// hasRetryPolicy is set when the pump starts, because a 1xx response
+	// changes the retry policy.
+	hasRetryPolicy bool
+	// fullyBuffered is true once the pump has buffered the whole body. It may
+	// still be sending it.
+	fullyBuffered atomic.Bool
+	pumpDone      chan struct{}
+	outOfMemory   bool // a filter's ReadBody exceeded the budget
+	// writeFailed is set if a write to sink failed, as a blocked write does
+	// when the request ends. It is guarded by mu.
+	writeFailed     bool
+	responseStarted atomic.Bool // no retry is possible any more
+	// mirrors are the mirrored requests that started before the whole body
+	// arrived.
+	mirrors []*mirrorBody
+
+	// errorReply is the local reply for a body that violates its protocol or
+	// that a filter rejected. It is nil while the body is valid.
+	errorReply atomic.Pointer[filter.Reply]
+
+	// mu is held during a write to upstream, which may block until that stream
+	// is reset.
+	mu       sync.Mutex
+	upstream message.Stream // where the pump writes; may be nil
+}
+
+func (b *requestBody) release() {
+	b.bodyFilterChain.release(b.e.env.MemoryBudget)
+	if b.pumpStarted {
+		b.fullyBuffered.Store(false)
+		b.responseStarted.Store(false)
+		b.hasRetryPolicy, b.writeFailed = false, false
+	}
+	b.none, b.discarded, b.pumpStarted, b.pumpDone, b.upstream, b.outOfMemory = false, false, false, nil, nil, false
+	if b.errorReply.Load() != nil { // a load is cheaper than a store
+		b.errorReply.Store(nil)
+	}
+}
+
+// canReplay reports whether the body can be sent again in another attempt.
+func (b *requestBody) canReplay() bool {
+	return b.none || !b.pumpStarted && !b.complete || !b.isCopyingInBackground() && b.complete && !b.discarded ||
+		b.fullyBuffered.Load()
+}
+
+// isPumping reports whether the pump goroutine is running.
+func (b *requestBody) isCopyingInBackground() bool {
+	if !b.pumpStarted {
+		return false
+	}
+	select {
+	case <-b.pumpDone:
+		return false
+	default:
+		return true
+	}
+}
+
+// send sends the available part of the body to the new upstream stream up. It
+// starts the pump if the body is incomplete or larger than replayLimit.
+func (b *requestBody) send(upstream message.Stream) error {
+	e := b.e
+	if b.pumpStarted {
+		// The previous attempt was reset, which ends the pump's last write.
+		<-b.pumpDone
+	}
+	if !b.complete && !b.readIfComplete() || len(b.buffered) > replayLimitBytes {
+		// Flush the headers first, because the pump is the stream's only writer
+		// from now on.
+		err := upstream.Flush()
+		b.startBackgroundCopy(upstream)
+		return err
+	}
+	if len(b.buffered) > 0 {
+		if _, err := upstream.Write(b.buffered); err != nil {
+			return err
+		}
+	}
+	e.invalidateClock() // Write may have blocked
+	e.markRequestComplete(e.elapsed())
+	return upstream.CloseWrite(b.trailer)
+}
+
+// readIfComplete reads the body into the buffer if all of it has arrived and it
+// fits replayLimit. It never blocks, and reports whether the body has been read
+// completely.
+func (b *requestBody) readIfComplete() bool {
+	if b.none || b.complete {
+		return true
+	}
+	if n, all := b.source().Buffered(); !all || n > replayLimitBytes {
+		return false
+	}
+	return b.readAll() == nil
+}
+
+// source returns the reader of the body: the downstream stream, or the
+// replacement that a filter has supplied.
+func (b *requestBody) source() bodyReader { return b.sourceOr(b.e.downstream) }
+
+// readAll reads a body that has fully arrived into the buffer.
+func (b *requestBody) readAll() error {
+	for {
+		if len(b.buffered) == cap(b.buffered) {
+			b.buffered = append(b.buffered, 0)[:len(b.buffered)]
+		}
+		n, err := b.source().Read(b.buffered[len(b.buffered):cap(b.buffered)])
+		p, failed := b.processRead(b.buffered[len(b.buffered):len(b.buffered)+n], err)
+		if failed != nil {
+			b.recordReadError(failed)
+			return failed
+		}
+		b.buffered = append(b.buffered, p...) // usually copies p onto itself
+		if b.complete {
+			return nil
+		}
+	}
+}
+
+// processRead passes p, the result of a Read from the client, through the body
+// filters and on to the mirrors. It returns the bytes to send upstream. If err
+// is io.EOF, it ends the body and returns a nil error. Other errors are passed
+// through.
+func (b *requestBody) processRead(p []byte, err error) (_ []byte, failed error) {
+	// Otherwise the bytes are counted when the filter that took the body reads
+	// them.
+	if !b.hasReplacement() {
+		b.e.rec.BytesReceived += uint64(len(p))
+	}
+	if p, failed = b.filterChunk(p, err == io.EOF, b.source()); failed != nil {
+		return nil, failed
+	}
+	for _, c := range b.mirrors {
+		if c.enqueue(p); b.complete {
+			c.markComplete(b.trailer)
+		}
+	}
+	if err == io.EOF {
+		return p, nil
+	}
+	return p, err
+}
+
+// sendBuffered is the pump's first step. It sends the bytes that were read
+// ahead, and reports whether they were the whole body. It then discards them if
+// they are too large to keep for a retry.
+func (b *requestBody) sendBuffered() (all bool) {
+	if len(b.buffered) == 0 && !b.complete {
+		return false
+	}
+	if b.complete {
+		b.e.markRequestComplete(time.Since(b.e.rec.Start))
+	}
+	keep := len(b.buffered) <= b.retryBufferLimit() && b.reserveForRetry(len(b.buffered))
+	b.fullyBuffered.Store(keep && b.complete)
+	b.write(message.Chunk{Bytes: b.buffered}, b.complete)
+	if !keep {
+		b.discardBuffer()
+	}
+	return b.complete
+}
+
+func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
+	b.upstream, b.pumpStarted, b.pumpDone = upstream, true, make(chan struct{})
+	b.hasRetryPolicy = b.e.retry.retryOn != 0 && b.e.retry.maxRetries != 0
+	go b.copyToUpstream()
+}
+
+func (b *requestBody) copyToUpstream() {
+	defer close(b.pumpDone)
+	e := b.e
+	defer func() {
+		// A panic in a body filter must not crash the process or make the body
+		// look complete.
+		if p := recover(); p != nil {
+			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
+				string(debug.Stack()))
+			e.downstream.Reset(message.InternalError)
+			b.resetUpstream(message.InternalError)
+		}
+	}()
+	if b.errorReply.Load() != nil { // the part read earlier was invalid
+		b.resetUpstream(message.Cancel)
+		return
+	}
+	if b.sendBuffered() {
+		return
+	}
+	keep := !b.discarded && e.req.Upgrade == "" && b.mayFitRetryBuffer()
+	for {
+		p, err := b.readChunk()
+		out, err := b.processRead(p.Bytes, err)
+		if len(p.Bytes) > 0 {
+			e.markActive()
+		}
+		p.Bytes = out
+		if n := len(out); n > 0 {
+			size := len(b.buffered) + n
+			if keep = keep && size <= b.retryBufferLimit() && !b.responseStarted.Load() && b.reserveForRetry(size); keep {
+				b.buffered = append(b.buffered, out...)
+			} else {
+				b.discardBuffer()
+			}
+		}
+		switch {
+		case b.complete:
+			e.markRequestComplete(time.Since(e.rec.Start))
+			b.fullyBuffered.Store(!b.discarded)
+			b.write(p, true)
+			return
+		case err != nil:
+			// The client disconnected or violated the protocol in the middle of
+			// the body.
+			p.Free()
+			// A connection that closes in the middle of a request is treated
+			// like a client reset.
+			if r, ok := errors.AsType[*message.ResetError](err); ok && r.ConnLost {
+				e.onDownstreamReset(r)
+				// No response is sent, and this is not an internal error.
+				e.downstream.Reset(message.Cancel)
+			}
+			b.recordReadError(err)
+			b.resetUpstream(message.Cancel)
+			return
+		}
+		b.write(p, false)
+	}
+}
+
+// resetUpstream resets the current attempt's stream, if the pump still has one.
+func (b *requestBody) resetUpstream(code message.ResetCode) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.upstream != nil {
+		b.upstream.Reset(code)
+		b.upstream = nil
+	}
+}
+
+// mayFitRetryBuffer reports whether the body may be small enough to buffer for
+// a retry. It returns false if Content-Length exceeds the limit, so that such a
+// body is not buffered needlessly.
+func (b *requestBody) mayFitRetryBuffer() bool {
+	n, err := strconv.ParseUint(b.e.req.Fields.Value(header.ContentLength), 10, 63)
+	return err != nil || n <= uint64(b.retryBufferLimit()) // The limit is positive.
+}
+
+// readChunk waits for the next chunk of the body. While it waits for a slow
+// client it holds only a small buffer, or none if the downstream stream
+// supports blocks.
+func (b *requestBody) readChunk() (message.Chunk, error) {
+	if b.hasReplacement() {
+		return message.ReadChunk(b.detached.replacement.Read, maxFilterChunkBytes)
+	}
+	blocks, _ := b.e.downstream.(message.BlockReader)
+	if p, ok := message.ReadBlockChunk(blocks, b.maxChunkSize()); ok {
+		return p, nil
+	}
+	available, _ := b.e.downstream.Buffered()
+	return message.ReadChunk(b.e.downstream.Read, available)
+}
+
+// write sends p to the current attempt, if there is one, and ends the body if
+// end is true. Write errors are not returned, because the attempt sees them
+// when it reads the response.
+func (b *requestBody) write(p message.Chunk, end bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	upstream := b.upstream
+	if upstream == nil {
+		p.Free()
+		return
+	}
+	err := p.Send(upstream)
+	switch {
+	case err != nil:
+	case end:
+		err = upstream.CloseWrite(b.trailer)
+	default:
+		if n, _ := b.source().Buffered(); n == 0 {
+			err = upstream.Flush()
+		}
+	}
+	if err != nil {
+		b.upstream, b.writeFailed = nil, true
+	}
+}
+
+// detach stops the pump from using up, before that stream is released. It
+// resets up if the pump is still running.
+func (b *requestBody) detachUpstream(upstream message.Stream) {
+	if !b.isCopyingInBackground() {
+		return
+	}
+	upstream.Reset(message.Cancel) // interrupts a blocked Write
+	b.mu.Lock()
+	b.upstream = nil
+	b.mu.Unlock()
+}
+
+// recordReadError records an error from reading the request body, if err is not
+// nil. It must be called before the upstream stream is reset, because the
+// goroutine that sees the reset looks up its cause.
+func (b *requestBody) recordReadError(err error) {
+	if err == nil || errors.Is(err, errMessageEnded) || b.errorReply.Load() != nil {
+		return
+	}
+	if m := message.AsMalformed(err); m != nil {
+		b.errorReply.Store(new(b.e.malformedReply(m)))
+	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
+		b.errorReply.Store(r)
+	} else if b.filterFailed {
+		b.errorReply.Store(new(filterError.replyWithReason(err.Error())))
+	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.ConnLost) &&
+		// A timeout also interrupts the read, but is not a client reset.
+		b.e.expiredReason() == nil {
+		// The reader may see the reset before the connection's OnReset callback
+		// runs.
+		b.e.onDownstreamReset(r)
+	}
+}
+
+// isPartiallyRead reports whether the client is still sending a body that has
+// been read in part and whose remainder is not needed. In that case Envoy
+// closes an HTTP/1.1 connection after the response.
+func (b *requestBody) isPartiallyRead() bool {
+	switch {
+	case b.none:
+		return false
+	case b.detached != nil:
+		return !b.detached.isFullyRead()
+	case b.filterFailed:
+		return true
+	case b.pumpStarted:
+		return b.isCopyingInBackground()
+	case b.complete || len(b.buffered) == 0: // the codec handles an unread body
+		return false
+	}
+	_, all := b.e.downstream.Buffered()
+	return !all
+}
+
+// stopPump stops the pump when the exchange has ended. If the response
+// completed before the request, an HTTP/1.1 client gets a short time to finish
+// sending. An HTTP/2 client gets RST_STREAM with NO_ERROR (RFC 9113, 8.1).
+func (b *requestBody) stopBackgroundCopy() {
+	if !b.isCopyingInBackground() {
+		return
+	}
+	e := b.e
+	// The filter that took the body may be blocked on the client or on a
+	// service.
+	if b.detached != nil {
+		b.closeTakenBodies()
+		<-b.pumpDone
+		return
+	}
+	if c, ok := e.downstream.(http1Stream); ok && e.phase == phaseComplete {
+		c.HangUp()
+	}
+	switch {
+	case e.phase != phaseComplete && e.hasClientAborted():
+		// The pump has seen the disconnect and is about to send the same reset.
+		e.downstream.Reset(message.Cancel)
+	case e.phase != phaseComplete:
+		e.downstream.Reset(message.InternalError)
+	case e.downstream.Version() == message.HTTP2:
+		e.downstream.Reset(message.NoError)
+	case e.responseDuration == 0 && b.waitForUploadEnd():
+		return
+	default:
+		e.downstream.Reset(message.NoError)
+	}
+	<-b.pumpDone
+}
+
+// closeDetached closes the body sources of the filters that took the body, so
+// that their goroutines no longer use the downstream stream or the record.
+func (b *requestBody) closeTakenBodies() { b.e.rec.BytesReceived += b.detached.close() }
+
+// waitForClientEnd waits up to delayedCloseTimeout for the client to finish
+// sending after the response, and reports whether it did. The wait does not
+// count toward the request's duration.
+func (b *requestBody) waitForUploadEnd() bool {
+	b.e.responseDuration = time.Since(b.e.rec.Start)
+	select {
+	case <-b.pumpDone:
+		return true
+	case <-time.After(delayedCloseTimeout):
+		return false
+	}
+}

@@ -1,0 +1,180 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// A completeBodyStream is a downstream stream whose body has fully arrived.
+type completeBodyStream struct {
+	stubStream
+	body *strings.Reader
+}
+
+func (s completeBodyStream) Read(p []byte) (int, error)       { return s.body.Read(p) }
+func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Len(), true }
+
+// A recordingStream is an upstream stream that records body bytes as they are,
+// and other calls in parentheses.
+type recordingStream struct {
+	stubStream
+	strings.Builder
+	writeErr error // returned by Write
+}
+
+func (s *recordingStream) Write(p []byte) (int, error) {
+	if s.writeErr != nil {
+		return 0, s.writeErr
+	}
+	return s.Builder.Write(p)
+}
+func (s *recordingStream) WriteHead(*message.Head, bool) error { s.WriteString("(head)"); return nil }
+func (s *recordingStream) Flush() error                        { s.WriteString("(flush)"); return nil }
+func (s *recordingStream) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
+func (s *recordingStream) Reset(message.ResetCode)             { s.WriteString("(reset)") }
+
+// newExchangeWithBody returns an exchange whose request body has arrived but
+// has not been read.
+func newExchangeWithBody(body string) *exchange {
+	e := newExchange()
+	e.env, e.downstream = &Env{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
+		completeBodyStream{body: strings.NewReader(body)}
+	return e
+}
+
+// sendBody sends the request body of e to a recording stream. It returns the
+// recording and reports whether the pump was started.
+func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
+	t.Helper()
+	up := &recordingStream{}
+	if err := e.body.send(up); err != nil {
+		t.Fatal(err)
+	}
+	if e.body.pumpStarted {
+		<-e.body.pumpDone
+	}
+	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
+}
+
+// TestCompleteBodyUsesPumpOnlyIfLarge verifies that a complete body within
+// replayLimit is sent together with the headers and can be replayed. A larger
+// body is sent once by the pump, and its memory is then released.
+func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
+	for _, readAhead := range []bool{false, true} {
+		for size, want := range map[int]string{
+			0: "(end)", 1: "x(end)", replayLimitBytes: "x*65536(end)", replayLimitBytes + 1: "(flush)x*65537",
+		} {
+			e := newExchangeWithBody(strings.Repeat("x", size))
+			if readAhead {
+				if _, all, err := e.ReadBody(1 << 20); !all || err != nil {
+					t.Fatal(all, err)
+				}
+			}
+			got, pumped := sendBody(t, e)
+			long := size > replayLimitBytes
+			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
+				e.body.canReplay() == long {
+				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
+					pumped, e.body.canReplay())
+			}
+			if n := e.env.MemoryBudget.HeldBytes(); long && n != 0 {
+				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)
+			}
+		}
+	}
+}
+
+// TestReadAheadBytesAreSentFirst verifies that the bytes that a filter has read
+// from a large body are sent first, even if there is only one.
+func TestReadAheadBytesAreSentFirst(t *testing.T) {
+	e := newExchangeWithBody("a" + strings.Repeat("x", replayLimitBytes+1))
+	if _, all, err := e.ReadBody(1); all || err != nil {
+		t.Fatal(all, err)
+	}
+	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)ax*65537") {
+		t.Errorf("the endpoint gets %s", got)
+	}
+}
+
+// TestBodyWriteErrorOmitsEnd verifies that the end of the body is not sent
+// after a failed write.
+func TestBodyWriteErrorOmitsEnd(t *testing.T) {
+	up := &recordingStream{writeErr: io.ErrClosedPipe}
+	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
+		t.Errorf("error %v after %q", err, up.String())
+	}
+}
+
+// TestBodyFilterErrorResetsUpstream verifies that a body is not sent if a
+// filter fails on it, and that the upstream stream is reset.
+func TestBodyFilterErrorResetsUpstream(t *testing.T) {
+	e := newExchangeWithBody("bad")
+	e.AddBodyFilter(requestBodyFailer{})
+	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.body.errorReply.Load() == nil {
+		t.Errorf("the endpoint gets %s, the client %v", got, e.body.errorReply.Load())
+	}
+}
+
+func TestRequestBodyCanReplay(t *testing.T) {
+	finished, running := make(chan struct{}), make(chan struct{})
+	close(finished)
+	for name, c := range map[string]struct {
+		pump                    chan struct{} // nil if the pump never started
+		none, complete, tooLong bool
+		want                    bool
+	}{
+		"none":                {none: true, want: true},
+		"not touched":         {want: true},
+		"there at once":       {complete: true, want: true},
+		"kept by the pump":    {pump: finished, complete: true, want: true},
+		"still coming":        {pump: running},
+		"still being written": {pump: running, complete: true},
+		"broken off":          {pump: finished},
+		"too long to be kept": {pump: finished, complete: true, tooLong: true},
+	} {
+		b := &requestBody{none: c.none, discarded: c.tooLong, pumpStarted: c.pump != nil, pumpDone: c.pump}
+		if b.complete = c.complete; b.canReplay() != c.want {
+			t.Errorf("%s: %t", name, !c.want)
+		}
+	}
+}
+
+// TestRetryBufferFollowsTheBufferLimit verifies that with a retry policy, a
+// body is buffered up to the buffer limit if the budget allows it, and is
+// released when the response begins.
+func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
+	for _, c := range []struct {
+		size, bufferLimit int
+		budget            int64
+		want              bool
+	}{
+		{size: 1 << 20, budget: 64 << 20, want: true},
+		{size: 1<<20 + 1, budget: 64 << 20},
+		{size: 3 << 20, bufferLimit: 4 << 20, budget: 64 << 20, want: true},
+		{size: 1 << 20, budget: 2 << 20},
+	} {
+		e := newExchangeWithBody(strings.Repeat("x", c.size))
+		e.env.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
+		e.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.req.Fields)
+		first, _ := sendBody(t, e)
+		if got := e.body.canReplay(); got != c.want {
+			t.Errorf("%+v: replayable = %t", c, got)
+		} else if got {
+			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
+				t.Errorf("%+v: the retry sent %s after %s", c, second, first)
+			}
+		}
+		if e.body.releaseRetryBuffer(); e.env.MemoryBudget.HeldBytes() != 0 {
+			t.Errorf("%+v: %d bytes are still held", c, e.env.MemoryBudget.HeldBytes())
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package exchange
+
+import "testing"
+
+// TestPrioritiesUpdateEverySecondAttempt verifies that with update_frequency 2,
+// which istiod sends for retryRemoteLocalities, the excluded priorities are
+// updated after every second attempt.
+func TestPrioritiesUpdateEverySecondAttempt(t *testing.T) {
+	p := retryPriorityTracker{updateFrequency: 2}
+	for i, step := range []struct {
+		skip     uint16 // priorities that the attempt excludes
+		priority uint32 // priority that the attempt uses
+	}{{0, 0}, {0, 0}, {1 << 0, 1}, {1 << 0, 2}, {1<<0 | 1<<1 | 1<<2, 0}} {
+		if got := p.nextExcludedPriorities(); got != step.skip {
+			t.Errorf("attempt %d leaves out %b, want %b", i, got, step.skip)
+		}
+		p.recordAttempt(step.priority)
+	}
+	off := retryPriorityTracker{}
+	off.recordAttempt(0)
+	if off.nextExcludedPriorities() != 0 {
+		t.Error("a priority is left out that may be tried again")
+	}
+}
+
+// TestPrioritiesUpdateEveryAttempt verifies that with update_frequency 1, each
+// attempt excludes all priorities tried before. Priorities of 15 and above
+// count as one.
+func TestPrioritiesUpdateEveryAttempt(t *testing.T) {
+	p := retryPriorityTracker{updateFrequency: 1}
+	for _, step := range []struct {
+		priority uint32
+		skip     uint16 // excluded by the next attempt
+	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
+		if p.recordAttempt(step.priority); p.nextExcludedPriorities() != step.skip {
+			t.Errorf("after priority %d it leaves out %b, want %b", step.priority, p.nextExcludedPriorities(), step.skip)
+		}
+	}
+}

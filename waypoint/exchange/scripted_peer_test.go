@@ -1,0 +1,236 @@
+package exchange
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A testPeer is a client or an endpoint in a dialogue. It sends the data that
+// the script specifies, and records the data that it receives.
+type testPeer struct {
+	name      string
+	startTime time.Time    // start of the dialogue
+	tunnel    message.Conn // carries HTTP/1.1 or the HTTP/2 connection
+	stream    *h2.Stream   // nil for HTTP/1.1
+
+	chunked bool // the outgoing body is chunked
+
+	mu         sync.Mutex
+	events     []peerEvent
+	resetEvent *peerEvent
+}
+
+// A peerEvent is data, headers or a reset that a testPeer has received.
+type peerEvent struct {
+	at     time.Duration
+	text   string
+	isData bool
+}
+
+// truncatedElapsed returns the time since began, truncated to 100 ms to hide
+// the random retry backoff.
+func truncatedElapsed(began time.Time) time.Duration {
+	return time.Since(began).Truncate(100 * time.Millisecond)
+}
+
+func (p *testPeer) recordEvent(text string, bytes bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at := truncatedElapsed(p.startTime)
+	if n := len(p.events); n > 0 && bytes && p.events[n-1].isData && p.events[n-1].at == at {
+		p.events[n-1].text += text // chunk boundaries are nondeterministic
+		return
+	}
+	p.events = append(p.events, peerEvent{at, text, bytes})
+}
+
+func (p *testPeer) recordReset(resetErr *message.ResetError) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.resetEvent = &peerEvent{at: truncatedElapsed(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String()}
+	if resetErr.ConnLost {
+		p.resetEvent.text = "no connection any more"
+	}
+}
+
+// commonHeadersPattern matches the headers that every message has, which are
+// omitted from the output.
+var commonHeadersPattern = regexp.MustCompile(
+	`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
+
+// takeEvents returns the events that p has recorded since the last call.
+func (p *testPeer) takeEvents() (events []peerEvent) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.events {
+		if p.resetEvent != nil && p.resetEvent.at == e.at && p.resetEvent.text != "reset NO_ERROR" {
+			continue // a reset may or may not overtake it
+		}
+		if e.text = commonHeadersPattern.ReplaceAllString(e.text, ""); e.isData {
+			e.text = strconv.Quote(abbreviateRepeatedChars(strings.ReplaceAll(e.text, "\r\n", "|")))
+		}
+		events = append(events, e)
+	}
+	if p.resetEvent != nil {
+		events = append(events, *p.resetEvent)
+	}
+	p.events, p.resetEvent = nil, nil
+	return events
+}
+
+// compressRuns abbreviates each long run of one character in s, as in
+// "x*70000".
+func abbreviateRepeatedChars(s string) string {
+	var out strings.Builder
+	for s != "" {
+		n := len(s) - len(strings.TrimLeft(s, s[:1]))
+		out.WriteString(abbreviateTrailingRepeat(s[:n]))
+		s = s[n:]
+	}
+	return out.String()
+}
+
+// recordBody records the bytes from a reader until it fails. It reports whether
+// the reader ended with io.EOF.
+func (p *testPeer) recordBody(from io.Reader) bool {
+	for buf := make([]byte, 16<<10); ; {
+		n, err := from.Read(buf)
+		if n > 0 {
+			p.recordEvent(string(buf[:n]), true)
+		}
+		if err != nil {
+			return err == io.EOF
+		}
+	}
+}
+
+func (p *testPeer) receiveHTTP1() {
+	p.tunnel.OnReset(p.recordReset)
+	if p.recordBody(p.tunnel) {
+		p.recordEvent("the connection's end", false)
+	}
+}
+
+func (p *testPeer) receiveHTTP2() {
+	p.stream.OnReset(p.recordReset)
+	for h := (message.Head{Status: 100}); h.IsInformational(); {
+		end, err := p.stream.ReadHead(&h)
+		if err != nil {
+			return
+		}
+		line := strconv.Itoa(h.Status)
+		if h.Status == 0 {
+			line = strings.TrimSpace(h.Method + " " + h.Scheme + "://" + h.Authority + h.Path + " " + h.Upgrade)
+		}
+		if line += formatFields(&h.Fields); end {
+			p.recordEvent(line, false)
+			return
+		}
+		p.recordEvent(line+" …", false)
+	}
+	if p.recordBody(p.stream) {
+		p.recordEvent("end"+formatFields(p.stream.Trailer()), false)
+	}
+}
+
+func formatFields(f *header.Fields) (s string) {
+	if f != nil {
+		for _, l := range f.All() {
+			s += " " + l.Name + ":" + l.Value
+		}
+	}
+	return s
+}
+
+// parseFields parses words of the form NAME:VALUE as headers, and ignores other
+// words.
+func parseFields(words []string) (f header.Fields) {
+	for _, word := range words {
+		if name, value, ok := strings.Cut(word, ":"); ok {
+			f.Append(name, value)
+		}
+	}
+	return f
+}
+
+var repeatedCharPattern = regexp.MustCompile(`\w\*\d+`)
+
+// runCommand executes one dialogue line as p. It ignores write errors, because
+// they show up in the data that the other peers receive.
+func (p *testPeer) runCommand(line string) {
+	verb, rest, _ := strings.Cut(line, " ")
+	text := repeatedCharPattern.ReplaceAllStringFunc(strings.ReplaceAll(rest, "|", "\r\n"), func(s string) string {
+		n, _ := strconv.Atoi(s[2:])
+		return strings.Repeat(s[:1], n)
+	})
+	fields := parseFields(strings.Fields(text))
+	switch isHTTP1 := p.stream == nil; {
+	case verb == "sends" && !isHTTP1:
+		_, _ = p.stream.Write([]byte(text))
+		_ = p.stream.Flush()
+	case verb == "sends" && p.chunked:
+		fmt.Fprintf(p.tunnel, "%x\r\n%s\r\n", len(text), text)
+	case verb == "sends", verb == "writes":
+		fmt.Fprint(p.tunnel, text)
+	case verb == "ends" && isHTTP1:
+		fmt.Fprint(p.tunnel, "0\r\n\r\n")
+	case verb == "ends" && rest == "":
+		_ = p.stream.CloseWrite(nil)
+	case verb == "ends":
+		_ = p.stream.CloseWrite(&fields)
+	case verb == "closes":
+		_ = p.tunnel.CloseWrite()
+	case verb == "breaks", verb == "resets" && isHTTP1:
+		p.tunnel.Reset(message.Cancel)
+	case verb == "resets" && rest == "REFUSED_STREAM":
+		p.stream.Reset(message.RefusedStream)
+	case verb == "resets":
+		p.stream.Reset(message.Cancel)
+	default:
+		p.sendHeaders(verb, rest, fields)
+	}
+}
+
+// sendHeaders sends request or response headers. first is the method or the
+// status.
+func (p *testPeer) sendHeaders(first, rest string, fields header.Fields) {
+	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
+	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {
+		h.Method, h.Scheme, h.Authority, h.Path = first, "http", "a", strings.Fields(rest)[0]
+	}
+	if first == "CONNECT" {
+		h = message.Head{Method: first, Authority: h.Path}
+	}
+	if p.stream != nil {
+		if h.Upgrade = h.Fields.Take(header.Upgrade); h.Upgrade != "" {
+			more = true
+		}
+		_ = p.stream.WriteHead(&h, !more && !h.IsInformational())
+		_ = p.stream.Flush()
+		return
+	}
+	text := fmt.Sprintf("HTTP/1.1 %d Told\r\n", h.Status)
+	if h.Status == 0 {
+		text = fmt.Sprintf("%s %s HTTP/1.1\r\nhost: a\r\n", h.Method, h.Path)
+	}
+	for _, l := range fields.All() {
+		text += l.Name + ": " + l.Value + "\r\n"
+	}
+	if p.chunked = more && !fields.Has(header.ContentLength); p.chunked {
+		text += "transfer-encoding: chunked\r\n"
+	} else if !more && h.Status >= 200 {
+		text += "content-length: 0\r\n"
+	}
+	fmt.Fprint(p.tunnel, text+"\r\n")
+}

@@ -1,0 +1,92 @@
+package exchange
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// Env holds the dependencies and state that all exchanges of a process share.
+// Its fields must be set before the first request.
+type Env struct {
+	Clusters *cluster.Manager
+	// LookupPeer returns the workload of ep, or nil if it is unknown. info is
+	// the metadata that the endpoint's proxy sent in its CONNECT response, and
+	// may be nil.
+	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
+	// NewRequestID returns a new request ID, which is a UUID.
+	NewRequestID func() string
+	// TrustedGateways lists the identities whose x-forwarded-for header is
+	// trusted. If it is nil, all clients are trusted.
+	TrustedGateways compiled.IdentityPatterns
+	// NewTunnelHandler returns the handler for a CONNECT request that was
+	// routed to an internal listener, or nil if the tunnel has no destination.
+	// It is called before the response is sent. The handler may retain a but no
+	// part of x.
+	NewTunnelHandler func(x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener) TunnelHandler
+	// If Draining is true, HTTP/1.1 responses include "Connection: close", and
+	// an HTTP/2 connection receives a GOAWAY with its next request.
+	Draining atomic.Bool
+	// DrainTime is how long a request may continue after a push has changed one
+	// of its guards. If it is zero, Istio's default of 45 seconds applies.
+	DrainTime time.Duration
+	Logger    *slog.Logger
+	Stats     Stats
+	// Budget limits the total memory of large headers, of bodies buffered for
+	// filters and of unread received data. If it is nil, there is no limit.
+	MemoryBudget *h2.Budget
+	// MemoryGate decides whether there is enough memory for another request. If
+	// it is nil, all requests are admitted.
+	MemoryGate *memory.WorkKind
+	// RouteMetrics counts requests by route while the counts are being watched.
+	// It may be nil.
+	RouteMetrics *metrics.Routes
+	// History records the traffic of each Service. It may be nil.
+	TrafficHistory *history.Recorder
+	// FailureLog receives the requests that fail. It may be nil.
+	FailureLog *diagnosis.Log
+	// Tap streams finished requests to live watchers. It may be nil.
+	Tap *tap.Tap
+
+	dateHeaderCache dateHeaderCache
+	exchangePool    exchangePool
+	tunnelSnapshots recheck.SnapshotCache
+}
+
+// A TunnelHandler serves the traffic inside a CONNECT tunnel.
+type TunnelHandler interface {
+	// Serve takes over the tunnel after the response to CONNECT has been sent.
+	// It returns when the tunnel is closed or has been parked.
+	Serve(t message.Conn)
+}
+
+// Stats holds request counters, summed over all filter chains.
+type Stats struct {
+	Requests        atomic.Uint64
+	Active          atomic.Int64
+	LocalReplies    atomic.Uint64
+	Malformed       atomic.Uint64
+	DownstreamReset atomic.Uint64
+	Retries         atomic.Uint64
+	Mirrors         atomic.Uint64
+	// MirrorsLeftOut counts mirrors that were skipped for an upgrade, or for a
+	// missing or unsupported cluster.
+	MirrorsLeftOut atomic.Uint64
+	// Refused counts requests that failed closed with a 500 because of
+	// unsupported configuration.
+	Refused atomic.Uint64
+}

@@ -1,0 +1,273 @@
+package exchange
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A detachedBody tracks a body that filters have detached from its message with
+// [filter.Callbacks.TakeBody]. If several filters take the body, each reads the
+// output of the previous one.
+type detachedBody struct {
+	takenSources []*takenBodySource
+	// replacement is the body to send instead. It is nil until a filter calls
+	// SetBodySource.
+	replacement filter.BodySource
+}
+
+// A takenBody is the [filter.BodySource] that TakeBody returns. It yields the
+// body after the body filters that were added earlier. The filter reads it on
+// any goroutine. Once Close has returned, it no longer accesses the exchange.
+type takenBodySource struct {
+	src       filter.BodySource // nil if the whole body is buffered
+	onRead    func()            // called after each read from src
+	budget    *h2.Budget
+	closed    atomic.Bool
+	srcFailed atomic.Bool // src failed before Close was called
+
+	mu sync.Mutex // held during Read
+	bodyFilterChain
+	bytesRead uint64 // bytes read from src
+}
+
+// errMessageEnded is returned when a filter reads a body after its message has
+// ended.
+var errMessageEnded = errors.New("message has already ended")
+
+// takeBody moves the buffered part of the body and its body filters from p to a
+// new takenBody. from is the peer's stream, which supplies the rest of the
+// body.
+func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *takenBodySource {
+	t := &takenBodySource{src: from, onRead: onRead, budget: budget}
+	p.readErr = p.filterBuffered()
+	t.bodyFilterChain = *p
+	t.detached = nil
+	if p.trailer != nil { // the trailers may point into p
+		t.trailer = new(p.trailer.Clone())
+	}
+	*p = bodyFilterChain{detached: p.detached}
+	if p.detached == nil {
+		p.detached = &detachedBody{}
+	} else if p.detached.replacement != nil {
+		t.src, t.onRead = p.detached.replacement, func() {}
+	}
+	p.detached.takenSources = append(p.detached.takenSources, t)
+	return t
+}
+
+// Read implements [filter.BodySource].
+func (t *takenBodySource) Read(p []byte) (_ int, readErr error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer func() {
+		// Earlier filters run here, on a goroutine of the filter that took the
+		// body.
+		if v := recover(); v != nil {
+			t.readErr = fmt.Errorf("filter panicked while processing the body: %v", v)
+			readErr = t.readErr
+		}
+	}()
+	p = p[:min(len(p), maxFilterChunkBytes)]
+	for {
+		switch {
+		case t.closed.Load():
+			return 0, errMessageEnded
+		case t.readErr != nil:
+			return 0, t.readErr
+		case len(t.buffered) > 0:
+			n := copy(p, t.buffered)
+			t.buffered = t.buffered[n:]
+			return n, nil
+		case t.complete:
+			return 0, io.EOF
+		}
+		n, err := t.src.Read(p)
+		t.bytesRead += uint64(n) // n is never negative
+		t.onRead()
+		if err != nil && err != io.EOF {
+			t.readErr = err
+			t.srcFailed.Store(!t.closed.Load())
+			continue
+		}
+		var out []byte
+		out, t.readErr = t.filterChunk(p[:n], err == io.EOF, t.src)
+		if n = copy(p, out); n < len(out) { // the rest is in a filter's buffer
+			t.buffered = append([]byte(nil), out[n:]...)
+		}
+		if n > 0 {
+			return n, nil
+		}
+	}
+}
+
+// Buffered implements [filter.BodySource].
+func (t *takenBodySource) Buffered() (n int, complete bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.buffered) > 0 || t.complete || len(t.filters) > 0 {
+		return len(t.buffered), t.complete
+	}
+	return t.src.Buffered()
+}
+
+// Trailer implements [filter.BodySource].
+func (t *takenBodySource) Trailer() *header.Fields {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.trailer
+}
+
+// Close implements [filter.BodySource]. It waits for a concurrent Read to
+// return, and abandons the part of the body that has not arrived.
+func (t *takenBodySource) Close() {
+	if t.closed.Swap(true) {
+		return
+	}
+	if !t.mu.TryLock() {
+		t.src.Close()
+		t.mu.Lock()
+	} else if !t.complete && t.readErr == nil && t.src != nil {
+		t.src.Close()
+	}
+	defer t.mu.Unlock()
+	t.releaseBudget(t.budget)
+}
+
+// close closes all body sources of d, and returns the number of bytes that were
+// read from the peer. It must be called before any state that the filters'
+// goroutines use is reused for another message. d may be nil.
+func (d *detachedBody) close() (read uint64) {
+	if d == nil {
+		return 0
+	}
+	for _, t := range d.takenSources {
+		t.Close()
+	}
+	if d.replacement != nil {
+		d.replacement.Close()
+	}
+	if len(d.takenSources) > 0 {
+		read = d.takenSources[0].bytesRead
+	}
+	d.takenSources = nil
+	return read
+}
+
+// isFullyRead reports whether the peer's whole body has been read.
+func (d *detachedBody) isFullyRead() bool {
+	if len(d.takenSources) == 0 {
+		return true
+	}
+	t := d.takenSources[0]
+	if !t.mu.TryLock() { // a Read is waiting for more
+		return false
+	}
+	defer t.mu.Unlock()
+	return t.complete
+}
+
+// hasReplacement reports whether a filter supplies the body through
+// SetBodySource.
+func (p *bodyFilterChain) hasReplacement() bool {
+	return p.detached != nil && p.detached.replacement != nil
+}
+
+// sourceOr returns the replacement body that a filter has supplied, or peer if
+// there is none.
+func (p *bodyFilterChain) sourceOr(peer message.Stream) bodyReader {
+	if p.hasReplacement() {
+		return p.detached.replacement
+	}
+	return peer
+}
+
+// failedLocally reports whether the body ended early with err because of a
+// filter or a lack of memory, and not because of the peer. p may be nil.
+func (p *bodyFilterChain) failedLocally(err error) bool {
+	if p == nil {
+		return false
+	}
+	d := p.detached
+	return p.filterFailed || errors.Is(err, errNoMemory) ||
+		d != nil && len(d.takenSources) > 0 && !d.takenSources[0].srcFailed.Load()
+}
+
+// A streamSource adapts a [message.Stream] to [filter.BodySource].
+type streamBodySource struct {
+	message.Stream
+	abort func()
+}
+
+// Close implements [filter.BodySource].
+func (p streamBodySource) Close() { p.abort() }
+
+// TakeBody implements [filter.Callbacks.TakeBody].
+func (e *exchange) TakeBody() filter.BodySource {
+	switch {
+	case !e.HasBody():
+		return nil
+	case e.x.Response == nil:
+		if !e.body.complete {
+			e.sendContinue()
+		}
+		down := e.downstream
+		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime, e.env.MemoryBudget)
+	}
+	p := e.responseBody()
+	if p.complete {
+		return p.takeBody(nil, nil, e.env.MemoryBudget)
+	}
+	up := e.lease.Stream
+	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime, e.env.MemoryBudget)
+}
+
+// SetBodySource implements [filter.Callbacks.SetBodySource].
+func (e *exchange) SetBodySource(s filter.BodySource) { e.currentBody().detached.replacement = s }
+
+// SetBody implements [filter.Callbacks.SetBody].
+func (e *exchange) SetBody(b []byte) {
+	if e.x.Response == nil {
+		if e.noBody {
+			e.noBody, e.body.none, e.body.complete = false, false, true
+		}
+		e.body.recordReadError(e.body.replaceBody(b))
+		return
+	}
+	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
+		return
+	}
+	p := e.responseBody()
+	if e.noResponseBody {
+		e.noResponseBody, p.complete = false, true
+	}
+	p.readErr = p.replaceBody(b)
+}
+
+// replaceBody makes b the body that later filters and the peer receive.
+func (p *bodyFilterChain) replaceBody(b []byte) error {
+	if !p.complete {
+		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
+		return nil
+	}
+	err := p.filterBuffered()
+	p.buffered, p.filtersApplied = b, len(p.filters)
+	return err
+}
+
+// A replacingFilter is a body filter that discards its input and emits a fixed
+// body instead.
+type bodyReplacingFilter struct{ body []byte }
+
+// Data implements [filter.BodyFilter].
+func (s *bodyReplacingFilter) Data([]byte, *header.Fields) (out []byte, _ error) {
+	out, s.body = s.body, nil
+	return out, nil
+}

@@ -1,0 +1,365 @@
+package exchange
+
+import (
+	"cmp"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// recordRequest initializes the record from the connection and the request
+// headers.
+func (e *exchange) recordRequest() {
+	// Assign the fields individually, because release has cleared the Record
+	// and it is too large to copy.
+	r, conn := &e.rec, e.x.Conn
+	r.Start = e.start
+	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
+	r.GRPC = e.isGRPC
+	r.RequestHeaders = (*joinedHeaders)(&e.req)
+	conn.FillRecord(r)
+	r.FilterChain = e.chain.Name
+	r.Wanted = e.http.LogDetails
+	conn.RecordTunnelStart(r)
+	r.Metadata = (*accessLogMetadata)(e)
+	r.FilterState = (*accessLogFilterState)(e)
+	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.req, e.downstream.Version())
+	if e.noBody {
+		r.Timing.DownstreamLastRx = telemetry.At(0)
+	}
+}
+
+// recordResponseHeaders records the size of the upstream response headers and
+// their arrival time, since. end is true if the response has no body.
+func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, end bool) {
+	r := &e.rec
+	r.Timing.UpstreamFirstRx = telemetry.At(since)
+	if end {
+		r.Timing.UpstreamLastRx = r.Timing.UpstreamFirstRx
+	}
+	wire, head := receivedHeaderSize(h, e.lease.Stream.Version())
+	r.UpstreamWireBytesReceived += wire
+	r.UpstreamHeaderBytesReceived += head
+}
+
+// recordResponseEnd records that the whole upstream response has arrived, along
+// with its trailers. trailer may be nil.
+func (e *exchange) recordResponseEnd(trailer *header.Fields) {
+	e.rec.Timing.UpstreamLastRx = telemetry.At(e.elapsed())
+	if trailer == nil {
+		return
+	}
+	e.recordGRPCStatus(trailer)
+	if !e.hasLoadReport {
+		e.lease.Host.RecordLoadReport(trailer)
+	}
+	e.rec.UpstreamHeaderBytesReceived += namesAndValuesSize(trailer)
+}
+
+// recordGRPCStatus records the status of a gRPC response from f, which holds
+// its headers or its trailers.
+func (e *exchange) recordGRPCStatus(f *header.Fields) {
+	if !e.rec.GRPC || !f.Has(header.GRPCStatus) {
+		return
+	}
+	status := f.Value(header.GRPCStatus)
+	if status == "" {
+		// This is common in response headers, and ParseUint would allocate an
+		// error each time.
+		return
+	}
+	code, err := strconv.ParseUint(status, 10, 30)
+	if err != nil {
+		e.rec.GRPCStatus = telemetry.MalformedGRPC
+		return
+	}
+	e.rec.GRPCStatus = telemetry.GRPC(uint32(code))
+	e.rec.GRPCMessage = f.Value(header.GRPCMessage)
+}
+
+// finish completes the record and passes it to the Finisher filters, the access
+// logs, the route metrics, the tap and the span.
+func (e *exchange) emitTelemetry() {
+	r := &e.rec
+	if e.body.detached != nil {
+		e.body.closeTakenBodies()
+	}
+	if e.hasClientAborted() && e.phase != phaseComplete {
+		e.recordDownstreamReset()
+	}
+	if !e.passedFilters && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
+		// A filter replied, or the client disconnected before the filters
+		// finished. Envoy has routed the request by then, so its records of
+		// denied requests include the route, cluster and service.
+		e.recordDestination(e.matchRoute())
+	}
+	duration := cmp.Or(e.responseDuration, time.Since(r.Start))
+	r.Duration = telemetry.MillisOf(duration)
+	if e.phase >= phaseSendingResponse {
+		r.Timing.DownstreamLastTx = telemetry.At(duration)
+	}
+	// The body is forwarded immediately, so it ends at the same time downstream
+	// and upstream.
+	if sent := e.requestDuration(); sent > 0 {
+		if r.Timing.UpstreamFirstTx != 0 { // otherwise nothing was sent upstream
+			r.Timing.UpstreamLastTx = telemetry.At(sent)
+		}
+		if r.Timing.DownstreamLastRx == 0 {
+			r.Timing.DownstreamLastRx = telemetry.At(sent)
+		}
+	}
+	if r.UpstreamWireBytesSent > 0 {
+		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.body.sizeDelta)
+	}
+	r.Method, r.Scheme, r.Authority, r.Path = e.req.Method, e.req.Scheme, e.req.Authority, e.req.Path
+	r.WireBytesReceived += r.BytesReceived
+	r.WireBytesSent += r.BytesSent
+	if e.hasFailed() {
+		e.diagnoseFailure()
+	} else if diagnosis.IsAmbiguousStatus(r.ResponseCode) && r.FromApplication() {
+		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailureCase{Record: r, Route: e.route, Cluster: e.cluster})
+	}
+	// Call every Finisher, because a filter such as istio.stats also counts
+	// requests that an earlier filter has ended.
+	for i := range e.http.Filters {
+		if f := e.http.Filters[i].Finisher; f != nil {
+			f.Finish(&e.x)
+		}
+	}
+	for _, l := range e.http.AccessLogs {
+		l.Log(r)
+	}
+	if r.Method != http.MethodConnect {
+		e.env.TrafficHistory.Observe(&e.chain.History, r)
+		if e.env.RouteMetrics.On() {
+			e.env.RouteMetrics.Observe(r)
+		}
+		e.env.Tap.Observe(r)
+	}
+	if e.span.Sampled() {
+		operation := e.operation
+		if operation == "" && e.route != nil {
+			operation = e.route.Operation
+		}
+		e.span.Finish(r, operation)
+	}
+}
+
+// receivedHeaderSize is like sentHeaderSize, but for received headers. In their
+// header lines, Envoy counts only one byte of each CRLF.
+func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
+	all, fields = sentHeaderSize(h, v)
+	if v != message.HTTP2 {
+		fields -= uint64(h.Fields.Len())
+		if h.Authority != "" {
+			fields--
+		}
+	}
+	return all, fields
+}
+
+// sentHeaderSize returns the wire size of h and the size of its header lines
+// alone.
+//
+// For HTTP/2, both are the total length of the names and values, including
+// pseudo-headers. HPACK makes the real size smaller, and Envoy reports that
+// smaller size except in its decompressed counts.
+func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
+	if v == message.HTTP2 {
+		n := namesAndValuesSize(&h.Fields)
+		for _, pseudo := range [...][2]string{
+			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
+		} {
+			if pseudo[1] != "" {
+				n += uint64(len(pseudo[0]) + len(pseudo[1]))
+			}
+		}
+		if h.Status != 0 {
+			n += uint64(len(":status200"))
+		}
+		return n, n
+	}
+	if h.Authority != "" {
+		fields = uint64(len("host: \r\n") + len(h.Authority))
+	}
+	for i := range h.Fields.All() {
+		f := h.Fields.At(i)
+		fields += uint64(len(f.Name) + len(f.Value) + len(": \r\n"))
+	}
+	line := len("HTTP/1.1  \r\n\r\n")
+	if h.Status != 0 {
+		line += len("200") + len(http.StatusText(h.Status))
+	} else {
+		line += len(h.Method) + len(h.Path)
+	}
+	return fields + uint64(line), fields
+}
+
+// namesAndValuesSize returns the total length of the names and values in f. It
+// is equivalent to [telemetry.HeaderSize], but uses no callback and so does not
+// allocate on the request path.
+func namesAndValuesSize(f *header.Fields) uint64 {
+	n := 0
+	for i := range f.All() {
+		l := f.At(i)
+		n += len(l.Name) + len(l.Value)
+	}
+	return uint64(n) // n is a sum of lengths
+}
+
+// hasFailed reports whether the request ended with an error that must be
+// diagnosed.
+func (e *exchange) hasFailed() bool {
+	return e.cold != nil && e.cold.status != 0 || e.phase != phaseComplete ||
+		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
+}
+
+// logMetadata exposes an exchange's metadata to the %METADATA(...)% and
+// %DYNAMIC_METADATA(...)% log operators.
+type accessLogMetadata exchange
+
+func (m *accessLogMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+	var from *corev3.Metadata
+	switch source {
+	case telemetry.MetadataRequest:
+		return m.x.Metadata.Get(namespace, path...)
+	case telemetry.MetadataRoute:
+		if m.route != nil {
+			from = m.route.Metadata
+		}
+	case telemetry.MetadataVirtualHost:
+		if m.route != nil && m.route.VirtualHost != nil {
+			from = m.route.VirtualHost.Metadata
+		}
+	case telemetry.MetadataCluster:
+		if m.cluster != nil {
+			from = m.cluster.Config().Metadata
+		}
+	case telemetry.MetadataUpstreamHost:
+		if m.lease.Host != nil {
+			from = m.lease.Host.Endpoint().Metadata
+		}
+	}
+	s := from.GetFilterMetadata()[namespace]
+	if s == nil {
+		return nil
+	}
+	return filter.ValueAtPath(s, path)
+}
+
+// Namespaces implements [telemetry.MetadataNamespaces].
+func (m *accessLogMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
+	m.x.Metadata.Namespaces(yield)
+}
+
+// joinedHeaders exposes headers to telemetry. It joins the values of a repeated
+// header, as Envoy does in expressions and access log filters.
+type joinedHeaders message.Head
+
+func (j *joinedHeaders) Get(name string) (string, bool) { return (*message.Head)(j).Joined(name) }
+
+// First implements [telemetry.FirstLine].
+func (j *joinedHeaders) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
+
+// FindHeader implements format.Options.Find for the headers in this package's
+// records. It resolves a well-known name once, instead of for every log line,
+// and returns a function that gets the header's first value. It returns nil for
+// other names.
+func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
+	id := header.Lookup(name)
+	switch id {
+	case header.Other, header.Host, header.Connection, header.Upgrade: // see message.Head.Nth
+		return nil
+	}
+	return func(h telemetry.Headers) (string, bool) {
+		if j, ok := h.(*joinedHeaders); ok {
+			return j.Fields.First(id)
+		}
+		return telemetry.First(h, name)
+	}
+}
+
+// Lines implements [telemetry.HeaderLines]. It yields the pseudo-headers first.
+func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
+	pseudo := [...][2]string{
+		{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""},
+	}
+	if j.Status != 0 {
+		pseudo[4][1] = strconv.Itoa(j.Status)
+	}
+	for _, p := range pseudo {
+		if p[1] != "" && !yield(p[0], p[1]) {
+			return
+		}
+	}
+	j.Fields.Lines(yield)
+}
+
+// logFilterState exposes an exchange's filter state to the %FILTER_STATE(...)%
+// log operator.
+type accessLogFilterState exchange
+
+func (s *accessLogFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
+func (s *accessLogFilterState) Field(string, string) (string, bool) { return "", false }
+
+// tracingHeaderSet contains the request headers that affect tracing.
+var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID,
+	header.XB3SpanID,
+	header.XB3ParentSpanID, header.XB3Sampled, header.XB3Flags, header.Traceparent, header.Tracestate)
+
+// startSpan makes the sampling decision, encodes it in the request ID, and
+// starts the span.
+func (e *exchange) startSpan() {
+	t := e.http.Tracer
+	id := e.req.Fields.Value(header.XRequestID)
+	// This stays nil if the request has no tracing headers, which saves ten
+	// separate lookups.
+	var incoming telemetry.Headers
+	if e.req.Fields.HasAny(tracingHeaderSet) {
+		incoming = (*traceCarrier)(&e.req)
+	}
+	marked, reason := t.Decide(incoming, id)
+	if marked != id && id != "" {
+		e.req.Fields.Set(header.XRequestID, marked)
+	}
+	e.span = t.Start(incoming, reason)
+	e.rec.TraceID, e.rec.SpanID = e.span.TraceID(), e.span.SpanID()
+	if e.span.Sampled() {
+		e.rec.Sampled = true
+		// WantReasons is omitted, because at 1% sampling it would add 3% to the
+		// total cost.
+		e.rec.Wanted |= telemetry.WantPolicyTime
+	}
+}
+
+// traceCarrier lets the tracer read and write the tracing headers of a request.
+type traceCarrier message.Head
+
+// Get returns the first value of the named header, as Envoy does. For
+// tracestate it joins all values, because they form one list.
+func (c *traceCarrier) Get(name string) (string, bool) {
+	if name == "tracestate" {
+		return (*joinedHeaders)(c).Get(name)
+	}
+	return (*message.Head)(c).Get(name)
+}
+
+func (c *traceCarrier) Set(h tracing.Header, value string) { c.Fields.Set(traceHeaderIDs[h], value) }
+func (c *traceCarrier) Del(h tracing.Header)               { c.Fields.Del(traceHeaderIDs[h]) }
+
+var traceHeaderIDs = [...]header.ID{
+	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID,
+	tracing.B3ParentSpanID: header.XB3ParentSpanID,
+	tracing.B3Sampled:      header.XB3Sampled, tracing.Traceparent: header.Traceparent,
+	tracing.Tracestate: header.Tracestate,
+}

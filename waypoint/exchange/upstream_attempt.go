@@ -1,0 +1,293 @@
+package exchange
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// An attempt holds the upstream side of a request, and is reused for each
+// retry. It knows the request as the endpoint receives it, and nothing about
+// the downstream stream. outcome.go decides whether another attempt follows.
+type attempt struct {
+	attemptState
+	retry retryState
+	deadlines
+	body requestBody
+
+	req  message.Head
+	resp message.Head
+	rec  telemetry.Record
+}
+
+// attemptState holds the plain per-request fields of an attempt, which one
+// assignment clears.
+type attemptState struct {
+	env     *Env
+	route   *route.Route
+	cluster *cluster.Cluster
+	// binding restricts which upstream connections may carry the request.
+	binding      *cluster.ConnBinding
+	attemptIndex uint32 // number of earlier attempts
+	// perTryLimit is the time allowed for the response headers, or 0 for no
+	// limit.
+	perTryLimit time.Duration
+	perTryTimer *time.Timer         // enforces perTryLimit
+	lease       cluster.StreamLease // the upstream connection in use
+}
+
+// release prepares a for the next request. It keeps the buffers.
+func (a *attempt) release() {
+	a.deadlines.release()
+	a.retry.release()
+	if !a.body.none {
+		a.body.release()
+	}
+	a.body.none = false
+	a.req.Reset()
+	a.resp.Reset()
+	a.rec = telemetry.Record{}
+	a.attemptState = attemptState{}
+}
+
+// pickHost selects the endpoint for the next attempt, stores it in the record
+// and counts the request against the circuit breaker.
+func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFailure) {
+	a.rec.Attempts = int(a.attemptIndex) + 1
+	pick.SkipHosts, pick.SkipPriorities = a.retry.triedHosts, a.retry.priorities.nextExcludedPriorities()
+	host, err := a.cluster.Pick(pick)
+	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
+	case unknown && n.IsOverflow:
+		return nil, &attemptFailure{endReason: dnsOverflow, err: n}
+	case unknown:
+		return nil, &attemptFailure{endReason: dnsFailure, transportReason: n.Error(), err: n}
+	case err != nil:
+		return nil, &attemptFailure{endReason: noHealthyUpstream}
+	}
+	endpoint := host.Endpoint()
+	a.retry.priorities.recordAttempt(endpoint.Priority)
+	if a.retry.policy.SkipPreviousHosts {
+		a.retry.triedHosts = append(a.retry.triedHosts, host)
+	}
+	a.recordEndpoint(endpoint)
+	if a.route.Forward.AutoHostRewrite && endpoint.Hostname != "" { // auto_host_rewrite
+		a.req.Authority = endpoint.Hostname
+	}
+	if !host.TryBeginRequest() {
+		return nil, &attemptFailure{endReason: poolOverflow, poolLimitSetting: diagnosis.MaxRequestsSetting}
+	}
+	return host, nil
+}
+
+// recordEndpoint stores ep in the record as the upstream host. If the previous
+// attempt had a connection, its host is added to the list of earlier hosts.
+func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
+	r := &a.rec
+	if l := r.Link; l != nil {
+		r.EarlierHosts += r.UpstreamHost + ","
+		r.EarlierLinks += strconv.FormatUint(l.ID, 10) + ","
+		r.Link = nil
+	}
+	r.UpstreamHost, r.UpstreamAddress = ep.DisplayName, ep.Address
+	r.Destination = a.env.LookupPeer(ep, nil)
+}
+
+// connect leases a stream to host from a pooled or new connection. version is
+// the downstream HTTP version, for clusters that use the downstream protocol.
+func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptFailure {
+	timing := &a.rec.Timing
+	timing.PoolWait = telemetry.At(a.elapsed())
+	timing.PoolReady = timing.PoolWait
+	var ok bool
+	if a.lease, ok = host.TryAcquire(version, a.binding); !ok {
+		var err error
+		if a.lease, err = a.dial(host, version); err != nil {
+			return a.classifyDialError(host, err)
+		}
+		timing.PoolReady = telemetry.At(a.elapsed())
+		if a.lease.IsNewConn {
+			timing.ConnectStart, timing.ConnectEnd = timing.PoolWait, timing.PoolReady
+			if a.lease.Link.TLS != nil {
+				timing.HandshakeEnd = timing.ConnectEnd
+			}
+		}
+	}
+	host.ReportOutcome(cluster.Connected)
+	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
+		a.rec.Destination = a.env.LookupPeer(host.Endpoint(), peerInfo)
+	}
+	a.rec.Link = a.lease.Link
+	a.rec.UpstreamProtocol = telemetry.Protocol(a.lease.Stream.Version().String())
+	return nil
+}
+
+// dial waits for a connection to host. A client reset or a timeout cancels the
+// wait.
+func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.StreamLease, error) {
+	defer a.invalidateClock()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if !a.OnAbort(cancel) {
+		return cluster.StreamLease{}, &cluster.ConnectError{FailedHop: "dial", Err: context.Canceled}
+	}
+	defer a.OnAbort(nil)
+	return host.Acquire(ctx, version, a.binding)
+}
+
+// classifyDialError converts a connection error to a failure. It reports the
+// error to outlier detection if host is at fault.
+func (a *attempt) classifyDialError(host *cluster.Host, err error) *attemptFailure {
+	f := &attemptFailure{endReason: connectFailure, transportReason: cluster.TransportFailureReason(err), host: host, err: err}
+	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
+		f.endReason = connectTimeout
+	}
+	switch expired := a.expiredReason(); {
+	case expired != nil:
+		return &attemptFailure{endReason: expired}
+	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
+		return &attemptFailure{endReason: poolOverflow, poolLimitSetting: diagnosis.MaxPendingSetting}
+	case a.hasClientAborted():
+	case errors.Is(err, cluster.ErrHostUnreachable):
+		f.endpointUnresponsive = true
+	default:
+		host.ReportOutcome(cluster.ConnectFailed)
+	}
+	return f
+}
+
+// sendRequest writes the request headers and the part of the body that has
+// arrived. The pump goroutine forwards the rest of the body.
+func (a *attempt) sendRequest() *attemptFailure {
+	up, none := a.lease.Stream, a.body.none
+	wire, head := sentHeaderSize(&a.req, up.Version())
+	a.rec.Timing.UpstreamFirstTx = a.rec.Timing.PoolReady
+	a.rec.UpstreamWireBytesSent += wire
+	a.rec.UpstreamHeaderBytesSent += head
+	if a.route.VirtualHost != nil && a.route.VirtualHost.AttemptCountInRequest {
+		a.req.Fields.Set(header.XEnvoyAttemptCount, strconv.Itoa(int(a.attemptIndex)+1))
+	}
+	err := up.WriteHead(&a.req, none && a.req.Upgrade == "")
+	switch {
+	case none || a.req.Upgrade != "":
+		if err == nil {
+			err = up.Flush()
+		}
+		a.markRequestComplete(a.elapsed())
+	case err == nil:
+		err = a.body.send(up)
+	}
+	if err == nil {
+		return nil
+	}
+	a.env.Logger.Debug("failed to send the complete request upstream", "endpoint", a.rec.UpstreamHost, "error", err)
+	return a.classifySendError(err)
+}
+
+// classifySendError returns a failure if err means that the endpoint received
+// nothing, so that no response will arrive. That is the case if the upstream
+// protocol cannot express the headers or the upgrade, or if the connection
+// accepts no more streams.
+//
+// It returns nil for a transport error. The endpoint may have responded and
+// closed its side before reading the whole request, so the caller must still
+// try to read a response.
+func (a *attempt) classifySendError(err error) *attemptFailure {
+	switch r, reset := errors.AsType[*message.ResetError](err); {
+	case a.expiredReason() != nil || a.hasClientAborted():
+		return nil
+	case reset && r.IsRefusedStream():
+		// A GOAWAY arrived after the connection was picked and before the
+		// headers were sent.
+		return &attemptFailure{endReason: refusedStream, requestNotSent: r.ConnLost}
+	case reset:
+		return nil
+	}
+	a.lease.Stream.Reset(message.Cancel)
+	return &attemptFailure{endReason: unsendableRequest, transportReason: err.Error(), err: err}
+}
+
+// receiveHeaders waits for the next response headers and stores them in a.resp.
+// Informational responses (100, 103) arrive first. end is true if the response
+// has no body.
+func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
+	up, h := a.lease.Stream, a.lease.Host
+	end, err := up.ReadHead(&a.resp)
+	a.invalidateClock()
+	if err == nil {
+		return end, nil
+	}
+	up.Reset(message.Cancel)
+	f := a.classifyStreamError(err)
+	if f.err == nil {
+		f.err = err
+	}
+	f.host = h
+	switch {
+	case f.hasClass(classStream) && a.requestDuration() == 0:
+		// The request timed out waiting for the client, which must not get the
+		// endpoint ejected.
+	case f.hasClass(classTimeout):
+		h.ReportOutcome(cluster.TimedOut)
+		h.Stats.RequestsTimeout.Add(1)
+		if f.endReason == routeTimeout {
+			h.Cluster().Stats.Timeouts.Add(1)
+		}
+	case f.hasClass(classEndpoint):
+		// This excludes client disconnects, which are not the endpoint's fault.
+		h.MarkAlive()
+		h.ReportOutcome(cluster.ConnectFailed)
+		h.Stats.RequestsError.Add(1)
+	}
+	return false, f
+}
+
+// recordResponse stops the per-try timer and reports the response status to
+// outlier detection and the endpoint's statistics.
+func (a *attempt) recordResponse() {
+	if a.perTryLimit > 0 {
+		a.perTryTimer.Stop()
+	}
+	h := a.lease.Host
+	h.ReportResponse(a.resp.Status)
+	if a.resp.Status >= 500 {
+		h.Stats.RequestsError.Add(1)
+	} else {
+		h.Stats.RequestsSuccess.Add(1)
+	}
+}
+
+// classifyStreamError converts an error from the upstream stream to a failure.
+func (a *attempt) classifyStreamError(err error) *attemptFailure {
+	if expired := a.expiredReason(); expired != nil {
+		return &attemptFailure{endReason: expired}
+	}
+	if a.hasClientAborted() || a.body.errorReply.Load() != nil {
+		return &attemptFailure{endReason: downstreamAborted}
+	}
+	switch r, reset := errors.AsType[*message.ResetError](err); {
+	case message.AsMalformed(err) != nil:
+		return &attemptFailure{endReason: protocolError, err: message.AsMalformed(err)}
+	case reset && r.IsRefusedStream():
+		return &attemptFailure{endReason: refusedStream}
+	case reset && r.Remote && a.lease.Stream.Version() != message.HTTP2:
+		// HTTP/1.1 has no stream resets, so this is a reset of the enclosing
+		// tunnel, which ends the connection. The endpoint did this
+		// deliberately, so it is not a stale keep-alive connection.
+		return &attemptFailure{endReason: connTerminated}
+	case reset && r.Remote:
+		return &attemptFailure{endReason: remoteReset}
+	case reset && !r.ConnLost:
+		return &attemptFailure{endReason: localReset}
+	}
+	return &attemptFailure{endReason: connTerminated, staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF)}
+}

@@ -1,0 +1,113 @@
+package exchange
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// TestRecordListsEarlierConnections verifies that the record lists each earlier
+// attempt that had a connection exactly once.
+func TestRecordListsEarlierConnections(t *testing.T) {
+	a := &attempt{
+		attemptState: attemptState{
+			env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
+		},
+	}
+	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
+	a.rec.Link = &telemetry.UpstreamConn{ID: 12}
+	a.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
+	a.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
+	if r := &a.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
+		t.Errorf("hosts %q, connections %q, then %s on %v", r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
+	}
+}
+
+func TestDialSkippedAfterClientAbort(t *testing.T) {
+	a := &attempt{}
+	a.onDownstreamReset(&message.ResetError{})
+	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
+		t.Errorf("error %v", err)
+	}
+}
+
+// TestHeadersAreFlushedImmediately verifies that the headers are flushed for a
+// request without a body, and for an upgrade, whose data must wait for the
+// response.
+func TestHeadersAreFlushedImmediately(t *testing.T) {
+	for _, upgrade := range []string{"", "websocket"} {
+		up := &recordingStream{}
+		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
+		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
+		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.requestDuration() == 0 {
+			t.Errorf("upgrade %q: %s, %+v", upgrade, up.String(), f)
+		}
+	}
+}
+
+// TestUnsendableRequestIsReset verifies that the upstream stream is reset if
+// its codec rejects the request.
+func TestUnsendableRequestIsReset(t *testing.T) {
+	a, up := &attempt{}, &recordingStream{}
+	a.lease.Stream = up
+	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != unsendableRequest ||
+		up.String() != "(reset)" {
+		t.Errorf("%s, %+v", up.String(), f)
+	}
+}
+
+// A noResponseStream is an upstream stream that ends before any response
+// headers.
+type noResponseStream struct{ recordingStream }
+
+func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, io.EOF }
+
+// TestMissingResponseNamesEndpoint verifies that a stream without a response is
+// reset, and that the failure identifies the endpoint.
+func TestMissingResponseNamesEndpoint(t *testing.T) {
+	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
+	a.lease.Stream, a.lease.Host = up, host
+	a.onDownstreamReset(&message.ResetError{})
+	if _, f := a.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
+		t.Errorf("%s, %+v", up.String(), f)
+	}
+}
+
+// TestClassifyStreamError verifies the end reason for each upstream stream
+// error, and whether the error indicates a stale keep-alive connection.
+func TestClassifyStreamError(t *testing.T) {
+	for _, c := range []struct {
+		err                  error
+		fresh, clientAborted bool
+		expired              *endReason
+		want                 *endReason
+		stale                bool
+	}{
+		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: refusedStream},
+		{err: &message.ResetError{Code: message.Cancel, Remote: true}, want: remoteReset},
+		{err: &message.ResetError{Code: message.Cancel}, want: localReset},
+		{err: &message.ResetError{Code: message.Cancel, ConnLost: true}, want: connTerminated, stale: true},
+		{err: io.EOF, want: connTerminated, stale: true},
+		{err: io.EOF, fresh: true, want: connTerminated},
+		{err: io.ErrUnexpectedEOF, want: connTerminated},
+		{err: io.EOF, clientAborted: true, want: downstreamAborted},
+		{err: io.EOF, clientAborted: true, expired: routeTimeout, want: routeTimeout},
+	} {
+		a := &attempt{}
+		if a.lease.Stream, a.lease.IsNewConn, a.expired = (stubStream{version: message.HTTP2}), c.fresh,
+			c.expired; c.clientAborted {
+			a.onDownstreamReset(&message.ResetError{})
+		}
+		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {
+			t.Errorf("%+v: %+v", c, f)
+		}
+	}
+}

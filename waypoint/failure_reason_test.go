@@ -1,0 +1,86 @@
+package waypoint_test
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// TestFailureReasonIsReported verifies that the proxy's own log, access logs
+// and a metric report the cause of a failed request consistently. A request
+// that succeeds or that a policy denies has no failure reason. Disabling the
+// failure log does not affect the other outputs.
+func TestFailureReasonIsReported(t *testing.T) {
+	for _, quiet := range []bool{false, true} {
+		t.Run(fmt.Sprint("quiet=", quiet), func(t *testing.T) {
+			t.Parallel()
+			logPath := filepath.Join(t.TempDir(), "asked")
+			m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+				h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, logPath,
+					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% "+
+						"%CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
+			}))
+			log := &syncBuffer{}
+			m.logger, m.disableFailureLog = slog.New(slog.NewTextHandler(log, nil)), quiet
+			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			web := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
+			for _, method := range []string{http.MethodGet, http.MethodPost} {
+				_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
+			}
+			version := m.server.CompiledConfig().Version
+			m.setEndpoints(httpClusterName)
+			m.waitForNewConfig(t, version)
+			if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello?token=x", ""); s != 503 {
+				t.Fatal(s)
+			}
+
+			const reason = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
+			got := waitForLines(t, logPath, 3)
+			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
+				!strings.HasPrefix(got[2],
+					"503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
+				t.Errorf("got\n%s", strings.Join(got, "\n"))
+			}
+			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + reason + `" look_at="`
+			if quiet {
+				time.Sleep(100 * time.Millisecond)
+			} else {
+				testutil.Eventually(t, "the line", func() error {
+					if !strings.Contains(log.String(), line) {
+						return fmt.Errorf("no %s in\n%s", line, log.String())
+					}
+					return nil
+				})
+			}
+			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 ||
+				strings.Contains(log.String(), "token=x") {
+				t.Errorf("the log has\n%s", log.String())
+			}
+			var b bytes.Buffer
+			testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+			for _, want := range []string{
+				`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`,
+			} {
+				if !strings.Contains(b.String(), want+"\n") {
+					t.Errorf("no %s", want)
+				}
+			}
+			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason || all[0].Count != 1 {
+				t.Errorf("%+v", all)
+			}
+		})
+	}
+}

@@ -1,0 +1,68 @@
+package filter
+
+import "sync"
+
+// A Budget limits the memory that all requests together hold. Its methods are
+// safe for concurrent use.
+type Budget interface {
+	// Hold reserves n bytes and reports whether they were available.
+	Hold(n int64) bool
+	// Release returns bytes that Hold has reserved.
+	Release(n int64)
+}
+
+// unreservedBytes is the part of each Reservation that is not charged to the
+// budget. It is the size of one chunk of a streamed body, so that filters that
+// buffer nothing keep working while others have exhausted the budget. Load
+// shedding limits the number of such requests.
+const unreservedBytes = 32 << 10
+
+// A Reservation accounts for a buffer that grows and shrinks during a request.
+// It is safe for concurrent use, so the goroutines that carry bodies can use
+// it.
+type Reservation struct {
+	budget Budget
+
+	mu        sync.Mutex
+	sizeBytes int
+	closed    bool
+}
+
+// NewReservation returns an empty reservation. The caller must close it.
+// Filters use [Callbacks.Reserve] instead.
+func NewReservation(b Budget) *Reservation { return &Reservation{budget: b} }
+
+// Resize sets the size of the reservation to n bytes. It returns false and
+// keeps the previous size if the budget is exhausted.
+func (r *Reservation) Resize(n int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.resize(n)
+}
+
+// Grow is like Resize, but adds n bytes to the current size. n may be negative.
+func (r *Reservation) Grow(n int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.resize(r.sizeBytes + n)
+}
+
+func (r *Reservation) resize(n int) bool {
+	switch more := int64(max(n, unreservedBytes) - max(r.sizeBytes, unreservedBytes)); {
+	case more < 0:
+		r.budget.Release(-more)
+	case more > 0 && (r.closed || !r.budget.Hold(more)):
+		return false
+	}
+	r.sizeBytes = n
+	return true
+}
+
+// Close releases the reservation. A closed reservation cannot reserve more of
+// the budget.
+func (r *Reservation) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.resize(0)
+	r.closed = true
+}

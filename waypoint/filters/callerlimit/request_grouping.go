@@ -1,0 +1,113 @@
+package callerlimit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+)
+
+// A grouping is the parsed form of [Limit.Per]. It determines which requests
+// share a bucket.
+type requestGrouping struct {
+	kind      string   // "", "client", "namespace", "header" or "claim"
+	header    string   // in lowercase
+	claimPath []string // the path of a nested claim
+}
+
+func parseGrouping(text string) (requestGrouping, error) {
+	kind, name, hasName := strings.Cut(text, ":")
+	p := requestGrouping{kind: strings.ToLower(strings.TrimSpace(kind))}
+	name = strings.TrimSpace(name)
+	switch {
+	case !hasName && (p.kind == "" || p.kind == "client" || p.kind == "namespace"):
+		return p, nil
+	case p.kind == "header" && httpguts.ValidHeaderFieldName(name):
+		p.header = strings.ToLower(name)
+		return p, nil
+	case p.kind == "claim":
+		p.claimPath = []string{name}
+		if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
+			p.claimPath = strings.Split(name[1:len(name)-1], "][")
+		}
+		if !slices.Contains(p.claimPath, "") {
+			return p, nil
+		}
+	}
+	return p, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
+}
+
+func (p requestGrouping) String() string {
+	switch p.kind {
+	case "header":
+		return "header " + p.header
+	case "claim":
+		return "claim [" + strings.Join(p.claimPath, "][") + "]"
+	}
+	return p.kind
+}
+
+// bucketValue returns the value that selects the request's bucket within its
+// Service. ok is false if the request is limited by its client's identity. A
+// value is unique only within its scope, and no scope equals an identity.
+func (p requestGrouping) bucketValue(r *extend.Request) (scope, value string, ok bool) {
+	switch p.kind {
+	case "":
+		return "", "all", true
+	case "namespace":
+		// The certificate proves this prefix:
+		// spiffe://TRUST-DOMAIN/ns/NAMESPACE.
+		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
+		return "", value, ok
+	case "header":
+		value, _ = extension.Unwrap(r).Request.Joined(p.header)
+		return "", value, value != ""
+	case "claim":
+		// Istio stores the claims of a verified JWT here.
+		claims := extension.Unwrap(r).Metadata.Get("envoy.filters.http.jwt_authn", "payload").GetStructValue()
+		value = claimString(filter.ValueAtPath(claims, p.claimPath))
+		return claims.GetFields()["iss"].GetStringValue(), value, value != ""
+	}
+	return "", "", false
+}
+
+func claimString(v *structpb.Value) string {
+	switch v.GetKind().(type) {
+	case nil, *structpb.Value_NullValue:
+		return ""
+	case *structpb.Value_StringValue:
+		return v.GetStringValue()
+	}
+	return fmt.Sprint(v.AsInterface())
+}
+
+// maxLoggedValue is the maximum number of bytes of a client-supplied value that
+// appear in the log.
+const maxLoggedValueBytes = 64
+
+// describeCaller returns a description of the request's sender for the log.
+func (p requestGrouping) describeCaller(r *extend.Request) string {
+	client := r.Client()
+	caller := cmp.Or(client.Identity, client.Address)
+	_, value, ok := p.bucketValue(r)
+	if !ok || p.kind != "header" && p.kind != "claim" || isCredentialHeader(p.header) {
+		return caller
+	}
+	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])
+}
+
+// isCredential reports whether a header probably holds a secret, which must not
+// be logged.
+func isCredentialHeader(header string) bool {
+	return slices.ContainsFunc([]string{
+		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",
+	},
+		func(word string) bool { return strings.Contains(header, word) })
+}

@@ -1,0 +1,165 @@
+package extauthz
+
+import (
+	"cmp"
+	"errors"
+	"strconv"
+
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+)
+
+// partialBodyHeader is the header that indicates to the service whether it
+// receives only a part of the body. A client's header with this name is not
+// passed on.
+const partialBodyHeader = "x-envoy-auth-partial-body"
+
+// A checkInput holds the per-request inputs of a call to the authorization
+// service.
+type checkInput struct {
+	service           authzService
+	routeMetadata     *corev3.Metadata // nil without a route or route metadata
+	contextExtensions map[string]string
+
+	hasBody       bool // the body is sent to the service
+	body          []byte
+	bodyIsPartial bool // body is only a prefix
+	packAsBytes   bool
+}
+
+// readBody waits for as much of the body as is sent to the service, and stores
+// it in q. tooLong is true if the body exceeds the limit and partial bodies are
+// not allowed.
+func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
+	limit := s.limit
+	if !s.allowPartial {
+		if n, ok := header.ParseContentLength(x.Request.Fields.Value(header.ContentLength)); ok && n > int64(limit) {
+			return true, nil
+		}
+		limit++
+	}
+	body, complete, err := x.ReadBody(limit)
+	if err != nil {
+		return false, err
+	}
+	if !s.allowPartial && len(body) > s.limit {
+		return true, nil
+	}
+	q.hasBody, q.body, q.bodyIsPartial, q.packAsBytes = len(body) > 0, body, !complete, s.packAsBytes
+	return false, nil
+}
+
+// attributeConfig selects the headers and the route metadata that are sent to
+// the service.
+type attributeConfig struct {
+	allowAllHeaders                   bool // a gRPC service without allowed_headers
+	allowedHeaders, disallowedHeaders route.NameMatcher
+	rawHeaders                        bool // encode_raw_headers
+	// route_metadata_context_namespaces,
+	// route_typed_metadata_context_namespaces.
+	routeNamespaces, typedRouteNamespaces []string
+}
+
+func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
+	a = attributeConfig{
+		rawHeaders: c.GetEncodeRawHeaders(), routeNamespaces: c.GetRouteMetadataContextNamespaces(),
+		typedRouteNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
+	}
+	list, older := c.GetAllowedHeaders(), c.GetHttpService().GetAuthorizationRequest().GetAllowedHeaders()
+	if list != nil && older != nil {
+		return a, errors.New("allowed_headers: must be set in only one place")
+	}
+	list = cmp.Or(list, older)
+	a.allowAllHeaders = list == nil && c.GetHttpService() == nil
+	if a.allowedHeaders, err = route.CompileNameMatcher(list); err != nil {
+		return a, wrapFieldError("allowed_headers", err)
+	}
+	a.disallowedHeaders, err = route.CompileNameMatcher(c.GetDisallowedHeaders())
+	return a, wrapFieldError("disallowed_headers", err)
+}
+
+// shouldSendHeader reports whether the named header is sent to the service. If
+// always is true, the header is sent unless it is explicitly disallowed.
+func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
+	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) && (a.allowAllHeaders || always || a.allowedHeaders.Match(name))
+}
+
+// buildCheckRequest returns the CheckRequest that describes the request x to a
+// gRPC service.
+func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servicev3.CheckRequest {
+	a, h, r := &f.attributes, x.Request, x.Record
+	out := f.attributeContext(x.Conn, x.FilterState, &x.Metadata)
+	if s, ok := h.Get("x-envoy-downstream-service-cluster"); ok {
+		out.Source.Service = callout.SanitizeUTF8(s)
+	}
+	http := &servicev3.AttributeContext_HttpRequest{
+		Id: callout.SanitizeUTF8(r.RequestID), Method: callout.SanitizeUTF8(h.Method),
+		Path: callout.SanitizeUTF8(h.Path), Host: callout.SanitizeUTF8(h.Authority),
+		Scheme: callout.SanitizeUTF8(h.Scheme),
+		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), // the count cannot overflow
+	}
+	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); q.bodyIsPartial && ok {
+		http.Size = n
+	}
+	a.addHeaders(http, h, q)
+	if q.packAsBytes {
+		http.RawBody = q.body
+	} else {
+		http.Body = callout.SanitizeUTF8(string(q.body))
+	}
+	out.ContextExtensions, out.Request = q.contextExtensions,
+		&servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
+	out.RouteMetadataContext = callout.SelectMetadata(a.routeNamespaces, func(name string) *structpb.Struct {
+		return q.routeMetadata.GetFilterMetadata()[name]
+	})
+	for _, name := range a.typedRouteNamespaces {
+		if s := q.routeMetadata.GetTypedFilterMetadata()[name]; s != nil {
+			if out.RouteMetadataContext.TypedFilterMetadata == nil {
+				out.RouteMetadataContext.TypedFilterMetadata = map[string]*anypb.Any{}
+			}
+			out.RouteMetadataContext.TypedFilterMetadata[name] = s
+		}
+	}
+	return &servicev3.CheckRequest{Attributes: out}
+}
+
+// addHeaders adds the allowed headers of h to the check request http. Repeated
+// headers are joined with commas unless encode_raw_headers is set.
+func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
+	add := func(name, value string) {
+		if a.rawHeaders {
+			http.HeaderMap.Headers = append(http.HeaderMap.Headers,
+				&corev3.HeaderValue{Key: name, RawValue: []byte(value)})
+			return
+		}
+		value = callout.SanitizeUTF8(value)
+		if before, ok := http.Headers[name]; ok {
+			value = before + "," + value
+		}
+		http.Headers[name] = value
+	}
+	if a.rawHeaders {
+		http.HeaderMap = &corev3.HeaderMap{}
+	} else {
+		http.Headers = map[string]string{}
+	}
+	callout.NewHeaderView(h).Lines(func(name, value string) {
+		if a.shouldSendHeader(name, false) {
+			add(callout.SanitizeUTF8(name), value)
+		}
+	})
+	if q.hasBody {
+		add(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+	}
+}

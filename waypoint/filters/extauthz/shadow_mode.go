@@ -1,0 +1,50 @@
+package extauthz
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+)
+
+// shadowDecision is the decision that shadow_mode stores in filter state. Its
+// JSON form matches Envoy's ShadowDecision.
+type shadowDecision struct {
+	Result  string         `json:"check_result"`
+	Status  int            `json:"status_code"`
+	Headers []shadowHeader `json:"response_headers,omitempty"`
+}
+
+type shadowHeader struct {
+	Key   string `json:"key"`
+	Value string `json:"value"`
+}
+
+// recordShadowResult records a denial or an error in shadow_mode, and lets the
+// request continue. The recorded decision ignores failure_mode_allow.
+func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
+	if a.outcome == outcomeError {
+		f.counters.inc("error", routeCluster)
+		f.counters.inc("shadow_error", "")
+		f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
+		f.storeShadowDecision(x, shadowDecision{Result: "ERROR", Status: validStatusOr(a.status, f.errorStatus)})
+		return filter.Continue
+	}
+	f.counters.inc("denied", routeCluster)
+	f.counters.inc("shadow_denied", "")
+	d := shadowDecision{Result: "DENIED", Status: validStatusOr(a.status, http.StatusForbidden)}
+	for i := range a.replyMutations {
+		d.Headers = append(d.Headers, shadowHeader{
+			a.replyMutations[i].name, callout.SanitizeUTF8(a.replyMutations[i].value),
+		})
+	}
+	f.recordDecision(x, false, deniedReason(d.Status))
+	f.storeShadowDecision(x, d)
+	return filter.Continue
+}
+
+func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowDecision) {
+	text, _ := json.Marshal(d) // strings and numbers cannot fail
+	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
+}

@@ -1,0 +1,112 @@
+package extproc
+
+import (
+	"bytes"
+	"errors"
+	"io"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+)
+
+// maxObserveQueue is the number of messages that may be queued for a processor
+// in observability_mode. A slower processor misses the remaining messages,
+// because the request never waits for it.
+const maxObserverQueueLen = 64
+
+// observe sends a message to a processor in observability_mode, and lets the
+// message continue without waiting for a response.
+func (c *session) observe(s direction, h *message.Head) filter.Action {
+	if err := c.knownObserverError(); err != nil && err != io.EOF && !c.failOpen {
+		if action := c.actionForError(err, false); action != filter.Continue {
+			return action
+		}
+	}
+	if c.observeQueue == nil {
+		c.observeQueue = make(chan observedMessage, maxObserverQueueLen)
+		go c.sendObservedMessages()
+	}
+	p, hasBody := c.mode[s], c.x.HasBody()
+	if p.sendHeaders {
+		c.enqueueObservedMessage(c.headersRequest(s, h, !hasBody))
+	}
+	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
+		c.x.AddBodyFilter(&bodyObserver{session: c, direction: s, messageMode: p})
+	}
+	return filter.Continue
+}
+
+// An observedMessage is a message that is queued for an observing processor. It
+// can outlive its request, so it holds size bytes of the budget itself.
+type observedMessage struct {
+	request *procRequest
+	size    int64
+}
+
+// sendObserved sends the queued messages until the request has ended.
+func (c *session) sendObservedMessages() {
+	var err error
+	for o := range c.observeQueue {
+		if err == nil {
+			err = c.send(o.request)
+		}
+		c.f.Budget.Release(o.size)
+	}
+	c.drainTimer.Stop()
+	c.closeStream()
+}
+
+// knownObserverError returns the reason why messages cannot reach the observing
+// processor, or nil if none is known yet. It does not block.
+func (c *session) knownObserverError() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	byAddress := c.service != nil && c.service.Direct != nil
+	if c.err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.clusterName()) == nil) {
+		return errors.New("cluster does not exist")
+	}
+	return c.err
+}
+
+// enqueueObserved queues q for the observing processor. If the queue is full or
+// memory is short, it drops q and all later messages of the request.
+func (c *session) enqueueObservedMessage(q *procRequest) {
+	if c.observerLagging.Load() {
+		return
+	}
+	if size := int64(proto.Size(q)); c.f.Budget.Hold(size) {
+		select {
+		case c.observeQueue <- observedMessage{q, size}:
+			return
+		default:
+			c.f.Budget.Release(size)
+		}
+	}
+	c.observerLagging.Store(true)
+	c.f.incCounter("streams_failed")
+}
+
+// A bodyObserver is a body filter that copies the body and the trailers to an
+// observing processor.
+type bodyObserver struct {
+	session   *session
+	direction direction
+	messageMode
+}
+
+// Data implements [filter.BodyFilter].
+func (o *bodyObserver) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	last := trailers != nil && trailers.Len() == 0
+	if o.bodyMode == extprocv3.ProcessingMode_STREAMED && (len(p) > 0 || last) {
+		o.session.enqueueObservedMessage(o.session.bodyRequest(o.direction, bytes.Clone(p), last))
+	}
+	if trailers != nil && !last && o.sendTrailers {
+		o.session.enqueueObservedMessage(o.session.trailersRequest(o.direction, trailers))
+	}
+	return p, nil
+}

@@ -1,0 +1,384 @@
+package extproc
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+
+	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
+)
+
+// processMessage sends the message with the headers h to the processor, as the
+// processing mode requires, and applies the processor's responses.
+func (c *session) processMessage(s direction, h *message.Head) filter.Action {
+	c.captureMetadataAndAttributes(s)
+	if c.f.observeOnly {
+		return c.observe(s, h)
+	}
+	hasBody := c.x.HasBody()
+	if p := c.mode[s]; h.Upgrade != "" && !p.isStreamed() {
+		hasBody = false // an upgraded stream cannot be buffered
+	}
+	p := &c.mode[s]
+	var early *streamedBody
+	if p.sendHeaders {
+		startBody := func() {
+			if early == nil && hasBody && (p.isDuplex() || c.f.sendBodyWithoutWaiting && p.isStreamed()) {
+				early = c.newStreamedBody(s)
+			}
+		}
+		a, err := c.roundTrip(s, c.headersRequest(s, h, !hasBody), startBody)
+		replaced := false
+		if err == nil {
+			replaced, err = c.applyHeadersResponse(s, h, a, early)
+		}
+		if action := c.actionForError(err, early != nil && early.isHeldByProcessor()); action != filter.Continue ||
+			replaced {
+			return action
+		}
+	}
+	if h.Upgrade != "" && !p.isStreamed() && early == nil {
+		hasBody = false // the processor has overridden the mode
+	}
+	if !hasBody || c.isStopped() && early == nil {
+		return filter.Continue
+	}
+	if p.bodyMode != extprocv3.ProcessingMode_NONE && !c.f.allowContentLength &&
+		(p.bodyMode != extprocv3.ProcessingMode_BUFFERED || !p.sendHeaders) {
+		h.Fields.Del(header.ContentLength) // the processor may change the length
+	}
+	switch {
+	case early != nil:
+		c.x.SetBodySource(early)
+	case p.isStreamed(), p.bodyMode == extprocv3.ProcessingMode_NONE && p.sendTrailers:
+		c.x.SetBodySource(c.newStreamedBody(s))
+	case p.bodyMode != extprocv3.ProcessingMode_NONE:
+		return c.processBufferedBody(s, h)
+	}
+	return filter.Continue
+}
+
+// actionForError returns the filter's action after a round trip on the
+// request's goroutine has returned err, which may be nil. bodyLost is passed to
+// replyForError.
+func (c *session) actionForError(err error, bodyLost bool) filter.Action {
+	if errors.Is(err, callout.ErrAborted) {
+		return filter.Abandon
+	}
+	if err != nil {
+		if r := c.replyForError(err, bodyLost); r != nil {
+			return c.x.Reply(*r)
+		}
+	}
+	return filter.Continue
+}
+
+// captureContext saves the metadata and the attributes that are sent with the
+// message in direction s. They are captured in advance because body goroutines
+// cannot access the exchange.
+func (c *session) captureMetadataAndAttributes(s direction) {
+	c.metadataContext[s] = callout.SelectMetadata(c.forwardNamespaces, func(name string) *structpb.Struct {
+		if m := c.x.Metadata.Struct(name); m != nil {
+			return m
+		}
+		return c.x.Conn.Metadata.Struct(name)
+	})
+	c.attributeValues[s] = c.attributes[s].evaluate(c.x.Record, c.x.Response)
+}
+
+// newRequest returns a processing request for direction s without its payload,
+// and records that the message is being sent to the processor. Only the first
+// request of each direction has the attributes.
+func (c *session) newRequest(s direction) *procRequest {
+	q := &procRequest{
+		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly,
+	}
+	c.attributeValues[s] = nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.messageSent[s] = true
+	return q
+}
+
+func (c *session) headersRequest(s direction, h *message.Head, end bool) *procRequest {
+	q, part := c.newRequest(s),
+		&servicev3.HttpHeaders{Headers: c.f.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
+	if s == dirRequest {
+		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
+	} else {
+		q.Request = &servicev3.ProcessingRequest_ResponseHeaders{ResponseHeaders: part}
+	}
+	return q
+}
+
+func (c *session) bodyRequest(s direction, b []byte, end bool) *procRequest {
+	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
+	if s == dirRequest {
+		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
+	} else {
+		q.Request = &servicev3.ProcessingRequest_ResponseBody{ResponseBody: part}
+	}
+	return q
+}
+
+func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
+	q, part := c.newRequest(s), &servicev3.HttpTrailers{Trailers: c.f.headerMap(callout.HeaderView{Fields: t})}
+	if s == dirRequest {
+		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: part}
+	} else {
+		q.Request = &servicev3.ProcessingRequest_ResponseTrailers{ResponseTrailers: part}
+	}
+	return q
+}
+
+// expectResponse returns parts[s], the field of a processing response that
+// belongs to direction s. If that field is not set, it returns a
+// spuriousMessageError that mentions partName.
+func expectResponse[T any](c *session, s direction, partName string, parts ...*T) (*T, error) {
+	if parts[s] == nil {
+		return nil, spuriousMessageError("expected a response to " + partName)
+	}
+	c.f.incCounter("stream_msgs_received")
+	return parts[s], nil
+}
+
+// messageTimeout returns how long the processor may take to respond about
+// direction s. It returns 0, which means no timeout, in FULL_DUPLEX_STREAMED
+// mode.
+func (c *session) messageTimeout(s direction) time.Duration {
+	if c.mode[s].isDuplex() {
+		return 0
+	}
+	return max(c.f.timeout, time.Nanosecond)
+}
+
+// roundTrip sends q and waits for the response. It must be called on the
+// request's goroutine. startBody is non-nil if q carries headers, and is called
+// between sending and waiting.
+func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
+	if !c.x.OnAbort(c.cancelForDownstream) {
+		return nil, callout.ErrAborted
+	}
+	defer c.x.OnAbort(nil)
+	w, err := c.sendWithTimeout(s, q)
+	if err != nil {
+		return nil, err
+	}
+	if startBody == nil {
+		return c.awaitResponse(s, w)
+	}
+	for ; ; w = c.startWait(s, c.messageTimeout(s), false) {
+		startBody()
+		a, err := c.awaitResponse(s, w)
+		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != dirRequest {
+			return a, err
+		}
+		// The processor may override the body mode before it responds to the
+		// headers.
+		if sentBytes := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || sentBytes || !c.mode[s].isDuplex() {
+			return nil, spuriousMessageError(
+				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
+		}
+	}
+}
+
+// overrideMode applies the processor's mode override m if the configuration
+// allows it, and reports whether it did.
+func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
+	if m == nil || !c.f.allowModeOverride || c.f.sendBodyWithoutWaiting || c.f.mode[dirRequest].isDuplex() ||
+		c.f.mode[dirResponse].isDuplex() {
+		return false
+	}
+	to := c.settings.mode.withOverride(m)
+	if !c.f.allowsMode(to) {
+		return false
+	}
+	c.mode = to
+	return true
+}
+
+// applyHeadersResponse applies the processor's response a to the headers h.
+// early is the body if it is already being streamed. replaced is true if the
+// processor replaced the whole message, in which case it is sent no further
+// parts of it.
+func (c *session) applyHeadersResponse(
+	s direction, h *message.Head, a *procResponse, early *streamedBody,
+) (replaced bool, _ error) {
+	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
+	if err != nil {
+		return false, err
+	}
+	c.applyMetadata(a)
+	m := r.GetResponse()
+	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
+	if early == nil {
+		// The new mode decides whether the processor controls content-length.
+		c.overrideMode(a.GetModeOverride())
+	}
+	length := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || c.f.allowContentLength
+	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: length},
+		m.GetHeaderMutation(), replaced); err != nil {
+		return false, err
+	}
+	c.maybeClearRoute(s, m)
+	if !replaced {
+		return false, nil
+	}
+	c.mode[s] = messageMode{sendHeaders: true}
+	body, changed, err := mutatedBody(m.GetBodyMutation())
+	if err != nil {
+		return false, err
+	}
+	if !c.memory.Grow(len(body)) {
+		return false, rpc.ErrNoMemory
+	}
+	if early != nil && early.bypassProcessor() && !changed {
+		return false,
+			invalidMutationError("CONTINUE_AND_REPLACE without a body would drop the part of the body that the " +
+				"processor has already received")
+	}
+	if changed {
+		h.Fields.Del(header.ContentLength)
+	}
+	switch {
+	case early != nil:
+		if changed {
+			early.replace(body)
+		}
+		c.x.SetBodySource(early)
+	case changed:
+		c.x.SetBody(body)
+	}
+	return true, nil
+}
+
+// applyMetadata stores the dynamic metadata in a, for the namespaces that the
+// processor may write.
+func (c *session) applyMetadata(a *procResponse) {
+	for _, name := range c.receiveNamespaces {
+		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
+			c.x.Metadata.Merge(name, s)
+		}
+	}
+}
+
+// maybeClearRoute clears the request's cached route if the processor has
+// mutated the request headers and either the processor or route_cache_action
+// requests it.
+func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
+	switch wanted := m.GetClearRouteCache(); {
+	case s != dirRequest:
+	case m.GetHeaderMutation() == nil:
+		if wanted {
+			c.f.incCounter("clear_route_cache_ignored")
+		}
+	case c.f.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
+		c.f.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
+		c.x.ClearRoute()
+	case wanted:
+		c.f.incCounter("clear_route_cache_disabled")
+	}
+}
+
+// processBufferedBody buffers the body, sends it to the processor in one
+// message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
+// much as fits in the buffer.
+func (c *session) processBufferedBody(s direction, h *message.Head) filter.Action {
+	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
+	bufferLimit := c.x.BodyLimit()
+	limit := bufferLimit
+	if !partial {
+		limit++ // one more byte detects an oversized body
+	}
+	body, complete, err := c.x.ReadBody(limit)
+	switch {
+	case err != nil:
+		return callout.HandleReadError(c.x, err)
+	case len(body) > bufferLimit:
+		return c.x.Reply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit, "the external processor"))
+	}
+	trailers := c.x.Trailer()
+	a, err := c.roundTrip(s, c.bodyRequest(s, body, complete && trailers == nil), nil)
+	if err == nil {
+		err = c.applyBodyResponse(s, h, a, len(body), partial)
+	}
+	if err == nil && trailers != nil && c.mode[s].sendTrailers {
+		if a, err = c.roundTrip(s, c.trailersRequest(s, trailers), nil); err == nil {
+			err = c.applyTrailersResponse(s, trailers, a)
+		}
+	}
+	return c.actionForError(err, false)
+}
+
+// applyBodyResponse applies the processor's response a to a buffered body. was
+// is the number of bytes that were sent to the processor. If partial is true,
+// they may be only a prefix of the body.
+func (c *session) applyBodyResponse(s direction, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
+	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
+	if err != nil {
+		return err
+	}
+	c.applyMetadata(a)
+	m := r.GetResponse()
+	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: !partial},
+		m.GetHeaderMutation(), false); err != nil {
+		return err
+	}
+	c.maybeClearRoute(s, m)
+	body, changed, err := mutatedBody(m.GetBodyMutation())
+	if err != nil {
+		return err
+	}
+	if !c.memory.Grow(len(body)) {
+		return rpc.ErrNoMemory
+	}
+	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&
+		(changed && n != len(body) || !changed && n != sentBytes) {
+		return invalidMutationError("mismatch between content length and the length of the mutated body")
+	}
+	switch {
+	case !changed:
+	case partial:
+		h.Fields.Del(header.ContentLength)
+		c.x.AddBodyFilter(&prefixReplacer{bytesToSkip: sentBytes, replacement: body})
+	default:
+		c.x.SetBody(body)
+	}
+	return nil
+}
+
+func (c *session) applyTrailersResponse(s direction, t *header.Fields, a *procResponse) error {
+	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
+	if err != nil {
+		return err
+	}
+	return c.f.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
+}
+
+// A prefixReplacer is a body filter that replaces the first bytes of a body.
+type prefixReplacer struct {
+	bytesToSkip int
+	replacement []byte
+}
+
+// Data implements [filter.BodyFilter].
+func (f *prefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	n := min(f.bytesToSkip, len(p))
+	f.bytesToSkip -= n
+	if f.bytesToSkip > 0 || f.replacement == nil {
+		return p[n:], nil
+	}
+	out := slices.Concat(f.replacement, p[n:])
+	f.replacement = nil
+	return out, nil
+}

@@ -1,0 +1,151 @@
+package grpcjson
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"google.golang.org/genproto/googleapis/api/annotations"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// An httpRule maps an HTTP method and a path template to a gRPC method.
+type httpRule struct {
+	method     protoreflect.MethodDescriptor
+	grpcPath   string // /package.Service/Method
+	httpMethod string // "*" matches any method
+	pathTemplate
+
+	// requestBodyField and responseBodyField are the message fields that the
+	// HTTP bodies correspond to. An empty path means the whole message.
+	requestBodyField, responseBodyField fieldPath
+	// rawRequest and rawResponse are true if the corresponding body is a
+	// google.api.HttpBody, which holds bytes of any content type.
+	rawRequest, rawResponse bool
+}
+
+// A ruleSet holds the HTTP rules of all services, in the order in which they
+// are tried.
+type ruleSet struct {
+	rules       []*httpRule
+	customVerbs map[string]bool
+}
+
+// load adds the HTTP rules of the named services. If autoMapping is true, a
+// method without a rule is mapped to POST /package.Service/Method.
+func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMapping bool) error {
+	rs.customVerbs = map[string]bool{}
+	for _, name := range services {
+		d, err := files.FindDescriptorByName(protoreflect.FullName(name))
+		s, ok := d.(protoreflect.ServiceDescriptor)
+		if err != nil || !ok {
+			return fmt.Errorf("services: proto_descriptor_bin has no service %q", name)
+		}
+		for i := range s.Methods().Len() {
+			m := s.Methods().Get(i)
+			path := "/" + name + "/" + string(m.Name())
+			annotation, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
+			if annotation == nil && autoMapping {
+				annotation = &annotations.HttpRule{Body: "*", Pattern: &annotations.HttpRule_Post{Post: path}}
+			}
+			if err := rs.add(m, path, annotation); err != nil {
+				return fmt.Errorf("proto_descriptor_bin: method %s: %w", m.FullName(), err)
+			}
+		}
+	}
+	slices.SortStableFunc(rs.rules, func(a, b *httpRule) int {
+		// "*" sorts after specific methods.
+		return cmp.Or(slices.Compare(a.sortKey(), b.sortKey()), strings.Compare(b.httpMethod, a.httpMethod))
+	})
+	return nil
+}
+
+func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation *annotations.HttpRule) error {
+	if httpMethod, text := rulePattern(annotation); text != "" {
+		r := &httpRule{method: m, grpcPath: path, httpMethod: httpMethod}
+		var err error
+		if r.pathTemplate, err = parseTemplate(text); err != nil {
+			return fmt.Errorf("%s: %w", text, err)
+		}
+		if r.requestBodyField, r.rawRequest, err = resolveBodyField(m.Input(), annotation.GetBody()); err != nil {
+			return fmt.Errorf("body: %w", err)
+		}
+		if r.responseBodyField, r.rawResponse, err = resolveBodyField(m.Output(),
+			annotation.GetResponseBody()); err != nil {
+			return fmt.Errorf("response_body: %w", err)
+		}
+		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
+			return fmt.Errorf("response_body: %s is not a message field", annotation.GetResponseBody())
+		}
+		rs.rules, rs.customVerbs[r.verb] = append(rs.rules, r), true
+	}
+	for _, more := range annotation.GetAdditionalBindings() {
+		if err := rs.add(m, path, more); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rulePattern returns the HTTP method and the path template of r.
+func rulePattern(r *annotations.HttpRule) (method, path string) {
+	switch p := r.GetPattern().(type) {
+	case *annotations.HttpRule_Get:
+		return http.MethodGet, p.Get
+	case *annotations.HttpRule_Put:
+		return http.MethodPut, p.Put
+	case *annotations.HttpRule_Post:
+		return http.MethodPost, p.Post
+	case *annotations.HttpRule_Delete:
+		return http.MethodDelete, p.Delete
+	case *annotations.HttpRule_Patch:
+		return http.MethodPatch, p.Patch
+	}
+	return r.GetCustom().GetKind(), r.GetCustom().GetPath()
+}
+
+// resolveBodyField returns the path of the field of d that a rule names as its
+// body. raw is true if the body is a google.api.HttpBody.
+func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, raw bool, err error) {
+	if name != "" && name != "*" {
+		if path, err = parseFieldPath(d, name); err != nil || !isSingularMessage(path.last()) {
+			return path, false, err
+		}
+		d = path.last().Message()
+	}
+	is := func(name protoreflect.Name, k protoreflect.Kind) bool {
+		f := d.Fields().ByName(name)
+		return f != nil && f.Kind() == k && !f.IsList()
+	}
+	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyTypeField, protoreflect.StringKind) &&
+		is(httpBodyDataField, protoreflect.BytesKind), nil
+}
+
+// These are the field names of google.api.HttpBody.
+const (
+	httpBodyTypeField = "content_type"
+	httpBodyDataField = "data"
+)
+
+// find returns the rule that matches method and path, and the path's segments.
+// path must not include the query. It returns nil if no rule matches. If
+// anyVerb is true, a colon in the last segment starts a custom verb even if no
+// rule has that verb.
+func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
+	verb := ""
+	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&
+		(anyVerb || rs.customVerbs[path[i+1:]]) {
+		path, verb = path[:i], path[i+1:]
+	}
+	segments := strings.Split(strings.TrimRight(path, "/"), "/")[1:]
+	for _, r := range rs.rules {
+		if (r.httpMethod == method || r.httpMethod == "*") && r.verb == verb && r.matches(segments) {
+			return r, segments
+		}
+	}
+	return nil, nil
+}

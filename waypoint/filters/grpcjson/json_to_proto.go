@@ -1,0 +1,300 @@
+package grpcjson
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// An encoder converts a large JSON value to protobuf. It splits the value into
+// small parts, converts each with [codec.parseJSON], and concatenates the
+// results, which protobuf defines as merging them.
+type jsonToProtoConverter struct {
+	codec
+	memory        *filter.Reservation
+	out           []byte
+	reservedBytes int // bytes reserved for out
+	depth         int
+}
+
+var errTooDeep = errors.New("message is nested too deeply")
+
+// encodeLarge converts a large JSON request body to protobuf, in parts. If bind
+// is true, the fields that the path or the query also sets are stored in m. All
+// other fields are returned in encoded form.
+func (c *transcodedCall) encodeLargeBody(
+	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
+) ([]byte, error) {
+	switch body = bytes.TrimSpace(body); {
+	case len(body) == 0:
+		return nil, nil
+	case !utf8.Valid(body):
+		return nil, errors.New("the body is not UTF-8")
+	case !json.Valid(body):
+		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
+	}
+	e := &jsonToProtoConverter{codec: c.codec, memory: memory}
+	// A part lacks the required fields of the others.
+	e.unmarshalOptions.AllowPartial = true
+	if err := e.encodeAtPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
+		return e.out, err
+	}
+	var paths []fieldPath
+	for _, b := range c.bindings {
+		if !b.field.last().IsList() { // Bindings append to lists.
+			paths = append(paths, b.field)
+		}
+	}
+	if len(paths) == 0 {
+		return e.out, nil
+	}
+	rest, bound := extractFields(e.out, paths)
+	return rest, withReservedMemory(memory, structureCostPerByte*len(bound), func() error {
+		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
+	})
+}
+
+// extractFields splits an encoded message into the fields at paths and the
+// rest.
+func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
+	rest = make([]byte, 0, len(wire))
+	for f := range wireFields(wire) {
+		var below []fieldPath
+		whole := false
+		for _, p := range paths {
+			if p[0].Number() == f.number {
+				below, whole = append(below, p[1:]), whole || len(p) == 1 || f.kind != protowire.BytesType
+			}
+		}
+		switch {
+		case whole:
+			extracted = append(extracted, f.encoded...)
+		case below != nil:
+			r, x := extractFields(f.payload, below)
+			rest, extracted = appendField(rest, f.number, r), appendField(extracted, f.number, x)
+		default:
+			rest = append(rest, f.encoded...)
+		}
+	}
+	return rest, extracted
+}
+
+// encodeAtPath encodes the JSON value text as the field at path p in a message
+// of type d.
+func (e *jsonToProtoConverter) encodeAtPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+	switch len(p) {
+	case 0:
+		return e.encodeMessage(d, text)
+	case 1:
+		return e.encodeField(p[0], text)
+	}
+	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
+}
+
+// convert encodes text as a message of type d in one step. It temporarily
+// reserves cost bytes of memory.
+func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
+	return withReservedMemory(e.memory, cost, func() (err error) {
+		m := dynamicpb.NewMessage(d)
+		if err := e.parseJSON(text, m, nil); err != nil {
+			return err
+		}
+		e.out, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.out, m)
+		return cmp.Or(err, e.reserveOutput())
+	})
+}
+
+func (e *jsonToProtoConverter) reserveOutput() error {
+	if !e.memory.Grow(cap(e.out) - e.reservedBytes) {
+		return filter.ErrNoMemory
+	}
+	e.reservedBytes = cap(e.out)
+	return nil
+}
+
+// convertField encodes the value of f in one step.
+func (e *jsonToProtoConverter) convertField(f protoreflect.FieldDescriptor, value []byte) error {
+	d, cost := f.ContainingMessage(), structureCostPerByte*len(value)
+	if isSingleString(value) {
+		cost = scalarCostPerByte * len(value)
+	}
+	// These are written as their only field.
+	if d.FullName() != structType && d.FullName() != listType {
+		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
+	}
+	return e.convertMessage(d, value, cost)
+}
+
+// isSingleString reports whether the JSON value is a string, or an array that
+// contains exactly one string.
+func isSingleString(value []byte) bool {
+	value = bytes.TrimSuffix(bytes.TrimPrefix(value, []byte("[")), []byte("]"))
+	return len(value) > 0 && value[0] == '"' && jsonStringLen(value) == len(value)
+}
+
+// encodeNested writes a length-delimited field whose content is appended by
+// fill.
+func (e *jsonToProtoConverter) encodeNested(number protowire.Number, fill func() error) error {
+	// A JSON object in a Struct takes three levels.
+	if e.depth++; e.depth > 3*maxMessageDepth {
+		return errTooDeep
+	}
+	e.out = protowire.AppendTag(e.out, number, protowire.BytesType)
+	start := len(e.out)
+	if err := fill(); err != nil {
+		return err
+	}
+	e.depth--
+	e.out = slices.Insert(e.out, start,
+		binary.AppendUvarint(nil, uint64(len(e.out)-start))...) // a length is not negative
+	return nil
+}
+
+// encodeMessage encodes the JSON value text as a message of type d.
+func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
+	isObject, isArray := text[0] == '{', text[0] == '['
+	switch name := d.FullName(); {
+	case !isObject && !isArray:
+		return e.convertMessage(d, text, scalarCostPerByte*len(text))
+	case len(text) <= e.partSize:
+	case name == structType && isObject, name == listType && isArray:
+		return e.encodeField(d.Fields().ByNumber(1), text)
+	case name == valueType:
+		f := d.Fields().ByName("list_value")
+		if isObject {
+			f = d.Fields().ByName("struct_value")
+		}
+		return e.encodeField(f, text)
+	case isObject && !isWellKnownType(d):
+		return e.encodeObject(d, text)
+	}
+	return e.convertMessage(d, text, structureCostPerByte*len(text))
+}
+
+// encodeObject encodes a large JSON object as a message of type d, one member
+// at a time.
+func (e *jsonToProtoConverter) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
+	// As in parseJSON, the last member with a name wins, and unknown members
+	// are dropped.
+	values := map[string][]byte{}
+	for member := range jsonElements(text) {
+		quoted, value := splitMember(member)
+		if name := unquote(quoted); e.fieldNamed(d, name) != nil {
+			values[name] = value
+		}
+	}
+	seen := map[protoreflect.FullName]bool{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		f, value := e.fieldNamed(d, name), values[name]
+		if seen[f.FullName()] {
+			return fmt.Errorf("duplicate field %q", name)
+		}
+		seen[f.FullName()] = true
+		if oneof := f.ContainingOneof(); oneof != nil && string(value) != "null" {
+			if seen[oneof.FullName()] {
+				return fmt.Errorf("oneof %s is set more than once", oneof.FullName())
+			}
+			seen[oneof.FullName()] = true
+		}
+		if err := e.encodeField(f, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fieldNamed returns the field or extension of d with a JSON name, or nil.
+func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+	if !strings.HasPrefix(name, "[") {
+		return fieldByName(d, name)
+	}
+	x, err := e.unmarshalOptions.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
+	if err != nil || x.TypeDescriptor().ContainingMessage() != d {
+		return nil
+	}
+	return x.TypeDescriptor()
+}
+
+// encodeField encodes the JSON value as the field f.
+func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
+	switch {
+	case len(value) <= e.partSize:
+	case f.IsMap() && value[0] == '{':
+		return e.encodeBatches(f, jsonElements(value), '{', '}')
+	case f.IsList() && value[0] == '[':
+		return e.encodeBatches(f, jsonElements(value), '[', ']')
+	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
+		return e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
+	}
+	return e.convertField(f, value)
+}
+
+// encodeBatches encodes the items of the list or map field f, several at a
+// time.
+func (e *jsonToProtoConverter) encodeBatches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
+	batch := []byte{opening}
+	flush := func() error {
+		if len(batch) == 1 {
+			return nil
+		}
+		batch[len(batch)-1] = closing
+		err := e.convertField(f, batch)
+		batch = batch[:1]
+		return err
+	}
+	for item := range items {
+		if len(batch)+len(item) > e.partSize {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+		var err error
+		flat := false
+		if len(batch) == 1 && len(item) <= e.partSize { // Items must stay in order.
+			e.out, flat = appendFlatObject(e.out, f, item)
+		}
+		switch {
+		case flat:
+			err = e.reserveOutput()
+		case len(item) <= e.partSize:
+			batch = append(append(batch, item...), ',')
+		case f.IsMap():
+			err = e.encodeMapEntry(f, item)
+		case f.Kind() == protoreflect.MessageKind:
+			err = e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
+		default:
+			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return flush()
+}
+
+// encodeMapEntry encodes a large entry of the map field f.
+func (e *jsonToProtoConverter) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
+	key, value := splitMember(member)
+	return e.encodeNested(f.Number(), func() error {
+		if err := e.convertField(f.MapKey(), key); err != nil {
+			return err
+		}
+		return e.encodeField(f.MapValue(), value)
+	})
+}

@@ -1,0 +1,196 @@
+package grpcjson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+
+	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
+)
+
+// newTreeCall returns a call of a method whose request and response have every
+// kind of field that is converted in parts.
+func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedCall {
+	t.Helper()
+	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{
+		"name": "tree.proto", "package": "a", "syntax": "proto3", "dependency": ["google/protobuf/struct.proto"],
+		"messageType": [{"name": "Tree", "oneofDecl": [{"name": "choice"}], "field": [
+			{"name": "id", "number": 9, "type": "TYPE_INT32"},
+			{"name": "long_text", "number": 1, "type": "TYPE_STRING"},
+			{"name": "numbers", "number": 2, "type": "TYPE_SINT64", "label": "LABEL_REPEATED"},
+			{"name": "weights", "number": 3, "type": "TYPE_FLOAT", "label": "LABEL_REPEATED"},
+			{"name": "tags", "number": 4, "type": "TYPE_STRING", "label": "LABEL_REPEATED"},
+			{"name": "children", "number": 5, "type": "TYPE_MESSAGE", "typeName": ".a.Tree", "label": "LABEL_REPEATED"},
+			{"name": "index", "number": 6, "type": "TYPE_MESSAGE", "typeName": ".a.Tree.IndexEntry", "label": "LABEL_REPEATED"},
+			{"name": "notes", "number": 7, "type": "TYPE_MESSAGE", "typeName": ".a.Tree.NotesEntry", "label": "LABEL_REPEATED"},
+			{"name": "extra", "number": 8, "type": "TYPE_MESSAGE", "typeName": ".google.protobuf.Value"},
+			{"name": "left", "number": 10, "type": "TYPE_MESSAGE", "typeName": ".a.Tree", "oneofIndex": 0},
+			{"name": "leaf", "number": 11, "type": "TYPE_BOOL", "oneofIndex": 0}],
+			"nestedType": [
+				{"name": "IndexEntry", "options": {"mapEntry": true}, "field": [
+					{"name": "key", "number": 1, "type": "TYPE_INT32"},
+					{"name": "value", "number": 2, "type": "TYPE_MESSAGE", "typeName": ".a.Tree"}]},
+				{"name": "NotesEntry", "options": {"mapEntry": true}, "field": [
+					{"name": "key", "number": 1, "type": "TYPE_STRING"}, {"name": "value", "number": 2, "type": "TYPE_STRING"}]}]}],
+		"service": [{"name": "Forest", "method": [{"name": "Put", "inputType": ".a.Tree", "outputType": ".a.Tree"}]}]}`)
+	set, err := proto.Marshal(&descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
+		protodesc.ToFileDescriptorProto(structpb.File_google_protobuf_struct_proto), file,
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{},
+		`{"auto_mapping": true, "services": ["a.Forest"]`+options+`}`)
+	config.DescriptorSet = &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set}
+	transcoder, err := compile(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	transcoder.partSize = partSize
+	c, _ := transcoder.matchRequest(New("POST", "/a.Forest/Put"+query).Request)
+	return c
+}
+
+// A jsonGenerator produces random JSON for the message a.Tree.
+type jsonGenerator struct{ *rand.Rand }
+
+func (g jsonGenerator) join(opening, closing string, item func(i int) string) string {
+	items := make([]string, g.IntN(5))
+	for i := range items {
+		items[i] = item(i)
+	}
+	return opening + strings.Join(items, " ,\n") + closing
+}
+
+func (g jsonGenerator) randomString() string {
+	return `"` + strings.Repeat(`a\"],{<é\\`, g.IntN(6)) + `"`
+}
+
+func (g jsonGenerator) randomValue(depth int) string {
+	switch kind := g.IntN(5); {
+	case depth > 0 && kind < 2:
+		return g.join("[", "]", func(int) string { return g.randomValue(depth - 1) })
+	case depth > 0 && kind < 4:
+		return g.join("{", "}", func(i int) string { return fmt.Sprintf(`"k%d" : %s`, i, g.randomValue(depth-1)) })
+	}
+	return []string{"null", "1.5", "true", g.randomString()}[g.IntN(4)]
+}
+
+func (g jsonGenerator) randomTree(depth int) string {
+	if g.IntN(4) == 0 {
+		return fmt.Sprintf(`{"id":%d,"longText":"é%d"}`, g.IntN(600)-300, g.IntN(9))
+	}
+	numbers := func(int) string { return fmt.Sprintf("%d,%d,-1", g.Int32()>>g.IntN(31), g.Int32()) }
+	members := []string{
+		fmt.Sprintf(`"id": %d`, g.IntN(3)), `"longText": ` + g.randomString(), `"unknown": ` + g.randomValue(2),
+		`"extra": ` + g.randomValue(3),
+		`"numbers": ` + g.join("[", "]", numbers), `"weights": ` + g.join("[", "]", numbers),
+		`"tags": ` + g.join("[", "]", func(int) string { return g.randomString() }),
+		`"notes": ` + g.join("{", "}", func(i int) string { return fmt.Sprintf(`"n%d": %s`, i, g.randomString()) }),
+	}
+	if depth > 0 {
+		members = append(members,
+			`"children": `+g.join("[", "]", func(int) string { return g.randomTree(depth - 1) }),
+			`"index": `+g.join("{", "}", func(i int) string {
+				return fmt.Sprintf(`"%d": %s`, i, g.randomTree(depth-1))
+			}),
+			[]string{`"left": ` + g.randomTree(depth-1), `"leaf": "true"`}[g.IntN(2)])
+	}
+	g.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	return "{ " + strings.Join(members[:g.IntN(len(members)+1)], ", ") + " }"
+}
+
+func unlimitedReservation() *filter.Reservation { return filter.NewReservation((*h2.Budget)(nil)) }
+
+// TestConversionInParts verifies that converting a message in parts gives the
+// same result as converting it in one step.
+func TestConversionInParts(t *testing.T) {
+	const printDefaults = `, "print_options": {"always_print_primitive_fields": true, "preserve_proto_field_names": true}`
+	for seed := range uint64(150) {
+		g := jsonGenerator{rand.New(rand.NewPCG(seed, 0))}
+		options := []string{"", printDefaults}[g.IntN(2)]
+		query := []string{"", "?id=0&tags=last", "?left.id=7&long_text=query"}[g.IntN(3)]
+		whole, parts := newTreeCall(t, options, query, 1<<30), newTreeCall(t, options, query, 8<<g.IntN(5))
+		for i := range whole.bindings {
+			fromPath := g.IntN(2) == 0
+			whole.bindings[i].fromPath, parts.bindings[i].fromPath = fromPath, fromPath
+		}
+		body := []byte(g.randomTree(2))
+
+		var messages [2]proto.Message
+		var texts [2][]byte
+		var values [2]any
+		for i, c := range []*transcodedCall{whole, parts} {
+			frame, err := c.appendMessage(nil, body, "", true, unlimitedReservation())
+			if err != nil {
+				t.Fatalf("seed %d: %v in %s", seed, err, body)
+			}
+			messages[i] = dynamicpb.NewMessage(whole.method.Input())
+			if err := proto.Unmarshal(frame[frameHeaderLen:], messages[i]); err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+			if texts[i], _, err = c.decodeFrame(frame, unlimitedReservation()); err != nil ||
+				json.Unmarshal(texts[i], &values[i]) != nil {
+				t.Fatalf("seed %d: %v in %s", seed, err, texts[i])
+			}
+		}
+		if !proto.Equal(messages[0], messages[1]) {
+			t.Fatalf("seed %d: encoded\n%v\nwant\n%v", seed, messages[1], messages[0])
+		}
+		if !reflect.DeepEqual(values[0], values[1]) || len(texts[0]) != len(texts[1]) {
+			t.Fatalf("seed %d: decoded\n%s\nwant\n%s", seed, texts[1], texts[0])
+		}
+	}
+}
+
+func TestInvalidLargeBody(t *testing.T) {
+	c := newTreeCall(t, "", "", 8)
+	for _, body := range []string{
+		`{"id": 1, "longText": "a"`, `{"id": 1} {"id": 2}`, `{"id": "not a number"}`,
+		`{"longText": "a", "long_text": "b"}`,
+		`{"left": {"id": 1234567}, "leaf": true}`, `{"children": [{"id": 1}, "not a message"]}`, `["not an object"]`,
+		`{"index": {"not a number": {"id": 1234567}}}`, "{\"longText\": \"\xff\"}", `{"tags": [["not a string"]]}`,
+		strings.Repeat(`{"left":`, 1000) + "{}" + strings.Repeat("}", 1000),
+	} {
+		if _, err := c.appendMessage(nil, []byte(body), "", true, unlimitedReservation()); err == nil {
+			t.Errorf("%.60s was accepted", body)
+		}
+	}
+}
+
+// TestLargeMessageMemory verifies that converting a message of many small items
+// needs only a few times its size in both directions, and fails if that memory
+// is not available.
+func TestLargeMessageMemory(t *testing.T) {
+	c := newTreeCall(t, "", "", defaultSplitThreshold)
+	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)
+	memory := func(size int) *filter.Reservation { return filter.NewReservation(h2.NewBudget(int64(2 * size))) }
+	frame, err := c.appendMessage(nil, body, "", true, memory(5*len(body)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, _, err := c.decodeFrame(frame, memory(5*len(body))); err != nil || !bytes.Equal(text, body) {
+		t.Errorf("decoded %d bytes, want %d; error %v", len(text), len(body), err)
+	}
+	if _, err := c.appendMessage(nil, body, "", true, memory(len(body))); !errors.Is(err, filter.ErrNoMemory) {
+		t.Errorf("encoding without memory returned %v", err)
+	}
+	if _, _, err := c.decodeFrame(frame, memory(len(body))); !errors.Is(err, filter.ErrNoMemory) {
+		t.Errorf("decoding without memory returned %v", err)
+	}
+}

@@ -1,0 +1,106 @@
+package grpcjson
+
+import (
+	"errors"
+	"slices"
+	"strings"
+)
+
+// These template segments match any single path segment and any number of path
+// segments.
+const (
+	singleSegmentWildcard = "*"
+	multiSegmentWildcard  = "**"
+)
+
+// A pathTemplate is the path pattern of an HTTP rule, such as
+// /v1/{name=shelves/*}/books:list.
+type pathTemplate struct {
+	segments           []string
+	multiWildcardIndex int // index of "**" in segments, or -1
+	variables          []pathVariable
+	verb               string
+}
+
+// A pathVariable binds the template segments in the range [from, to) to a field
+// of the request message.
+type pathVariable struct {
+	field                    string
+	startSegment, endSegment int
+}
+
+var errInvalidTemplate = errors.New("invalid path template")
+
+func parseTemplate(text string) (pathTemplate, error) {
+	t := pathTemplate{multiWildcardIndex: -1}
+	rest, ok := strings.CutPrefix(text, "/")
+	if !ok {
+		return t, errInvalidTemplate
+	}
+	if i := strings.LastIndexByte(rest, ':'); i > strings.LastIndexAny(rest, "/}") {
+		rest, t.verb = rest[:i], rest[i+1:]
+	}
+	for rest != "" {
+		var part string
+		if rest[0] != '{' {
+			part, rest, _ = strings.Cut(rest, "/")
+			t.segments = append(t.segments, part)
+			continue
+		}
+		if part, rest, ok = strings.Cut(rest[1:], "}"); !ok || rest != "" && rest[0] != '/' {
+			return t, errInvalidTemplate
+		}
+		rest = strings.TrimPrefix(rest, "/")
+		field, pattern, has := strings.Cut(part, "=")
+		if !has {
+			pattern = singleSegmentWildcard
+		}
+		from := len(t.segments)
+		t.segments = append(t.segments, strings.Split(pattern, "/")...)
+		t.variables = append(t.variables, pathVariable{field, from, len(t.segments)})
+	}
+	t.multiWildcardIndex = slices.Index(t.segments, multiSegmentWildcard)
+	for i, s := range t.segments {
+		if s == "" || strings.ContainsAny(s, "{}") || s == multiSegmentWildcard && i != t.multiWildcardIndex {
+			return t, errInvalidTemplate
+		}
+	}
+	return t, nil
+}
+
+// pathIndex returns the index at which the template's segment i starts in a
+// path with the given number of segments.
+func (t *pathTemplate) pathIndex(i, segments int) int {
+	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
+		return i + segments - len(t.segments)
+	}
+	return i
+}
+
+func (t *pathTemplate) matches(path []string) bool {
+	if len(path) != len(t.segments) && (t.multiWildcardIndex < 0 || len(path) < len(t.segments)-1) {
+		return false
+	}
+	for i, s := range t.segments {
+		if s != singleSegmentWildcard && s != multiSegmentWildcard && s != path[t.pathIndex(i, len(path))] {
+			return false
+		}
+	}
+	return true
+}
+
+// sortKey returns the key by which templates are ordered. Among the templates
+// that match a path, the template that is more specific in an earlier segment
+// sorts first and takes precedence.
+func (t *pathTemplate) sortKey() []int {
+	var out []int
+	for _, s := range t.segments {
+		out = append(out, slices.Index([]string{singleSegmentWildcard, multiSegmentWildcard}, s))
+	}
+	if t.multiWildcardIndex >= 0 {
+		// A template that continues after "**" sorts before one that ends
+		// there.
+		out = append(out, 2)
+	}
+	return out
+}

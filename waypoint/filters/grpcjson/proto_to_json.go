@@ -1,0 +1,345 @@
+package grpcjson
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A decoder converts a large protobuf message to JSON. It uses package
+// protojson to print a few occurrences of one field at a time, and joins the
+// results.
+type protoToJSONConverter struct {
+	codec
+	memory        *filter.Reservation
+	out           []byte
+	reservedBytes int // bytes reserved for out
+	depth         int
+}
+
+var errMalformed = errors.New("invalid protobuf encoding")
+
+// decodeLarge converts the large encoded response message wire to JSON, in
+// parts.
+func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservation) (text []byte, err error) {
+	p := &protoToJSONConverter{codec: c.codec, memory: memory}
+	// A part lacks the required fields of the others.
+	p.marshalOptions.AllowPartial = true
+	d := c.method.Output()
+	for _, f := range c.responseBodyField {
+		if wire, err = p.mergedFieldContent(wire, f.Number()); err != nil {
+			return nil, err
+		}
+		d = f.Message()
+	}
+	if err := p.writeMessage(d, wire); err != nil {
+		return nil, err
+	}
+	// Each angle bracket grows by five bytes, and indenting can triple the
+	// size.
+	cost := 2*len(p.out) + 10*(bytes.Count(p.out, []byte("<"))+bytes.Count(p.out, []byte(">")))
+	if c.addWhitespace {
+		cost += 4 * len(p.out)
+	}
+	err = withReservedMemory(memory, cost, func() error {
+		text, err = c.formatJSON(p.out)
+		return err
+	})
+	return text, err
+}
+
+// emit appends parts to the output and reserves memory for it.
+func (p *protoToJSONConverter) emit(parts ...[]byte) error {
+	for _, part := range parts {
+		p.out = append(p.out, part...)
+	}
+	if !p.memory.Grow(cap(p.out) - p.reservedBytes) {
+		return filter.ErrNoMemory
+	}
+	p.reservedBytes = cap(p.out)
+	return nil
+}
+
+// writeSeparator writes a comma unless the current object or array is still
+// empty.
+func (p *protoToJSONConverter) writeSeparator() {
+	if last := p.out[len(p.out)-1]; last != '{' && last != '[' {
+		p.out = append(p.out, ',')
+	}
+}
+
+// mergedContent returns the content of the singular message field with the
+// given number in wire. If the field occurs several times, the contents are
+// concatenated.
+func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.Number) (content []byte, _ error) {
+	for f := range wireFields(wire) {
+		switch {
+		case f.number != number:
+		case content == nil:
+			content = slices.Clip(f.payload)
+		default:
+			before := cap(content)
+			if content = append(content, f.payload...); !p.memory.Grow(cap(content) - before) {
+				return nil, filter.ErrNoMemory
+			}
+		}
+	}
+	return content, nil
+}
+
+// convert converts the encoded message wire of type d to JSON in one step. It
+// temporarily reserves costPerByte bytes of memory for each byte of input.
+func (p *protoToJSONConverter) convertMessage(d protoreflect.MessageDescriptor, wire []byte, costPerByte int) (text []byte, _ error) {
+	err := withReservedMemory(p.memory, costPerByte*len(wire), func() (err error) {
+		m := dynamicpb.NewMessage(d)
+		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {
+			text, err = p.marshalOptions.Marshal(m)
+		}
+		return err
+	})
+	return text, err
+}
+
+// convertField returns the JSON value of f, given some of its occurrences in
+// wire. It returns nil if the field is omitted from JSON.
+func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
+	cost := structureCostPerByte
+	if f.Message() == nil && len(wire) > 2*p.partSize {
+		// It is a long string, because lists come in small batches.
+		cost = scalarCostPerByte
+	}
+	d := f.ContainingMessage()
+	text, err := p.convertMessage(d, wire, cost)
+	// These print as their only field.
+	if err != nil || d.FullName() == structType || d.FullName() == listType {
+		return text, err
+	}
+	for member := range jsonElements(text) {
+		if name, value := splitMember(member); unquote(name) == p.jsonName(f) {
+			return value, nil
+		}
+	}
+	return nil, nil
+}
+
+func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
+	if p.marshalOptions.UseProtoNames {
+		return f.TextName()
+	}
+	return f.JSONName()
+}
+
+// writeMessage writes the encoded message wire of type d as JSON.
+func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
+	if p.depth++; p.depth > 3*maxMessageDepth {
+		return errTooDeep
+	}
+	defer func() { p.depth-- }()
+	// present holds the fields that occur. For a oneof, only the last field is
+	// kept.
+	present, size := map[protoreflect.FullName]protoreflect.FieldDescriptor{}, 0
+	for w := range wireFields(wire) {
+		size += len(w.encoded)
+		if f := d.Fields().ByNumber(w.number); f != nil {
+			present[fieldOrOneofName(f)] = f
+		}
+	}
+	cost := structureCostPerByte
+	switch name := d.FullName(); {
+	case size != len(wire):
+		return errMalformed
+	case size <= p.partSize:
+	case name == structType, name == listType:
+		return p.writeRepeated(d.Fields().ByNumber(1), wire)
+	case name == valueType:
+		if f := present[valueType+".kind"]; f != nil && f.Message() != nil {
+			return p.writeSingular(f, wire)
+		}
+		cost = scalarCostPerByte
+	case name == "google.protobuf.StringValue", name == "google.protobuf.BytesValue":
+		cost = scalarCostPerByte
+	case !isWellKnownType(d):
+		return p.writeObject(d, wire, present)
+	}
+	text, err := p.convertMessage(d, wire, cost)
+	if err != nil {
+		return err
+	}
+	return p.emit(text)
+}
+
+// fieldOrOneofName returns the full name of the oneof that contains f, or of f
+// itself if it is not in a oneof.
+func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
+	if oneof := f.ContainingOneof(); oneof != nil {
+		return oneof.FullName()
+	}
+	return f.FullName()
+}
+
+// writeObject writes a large message as a JSON object, one field at a time.
+func (p *protoToJSONConverter) writeObject(
+	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
+) error {
+	p.out = append(p.out, '{')
+	for i := range d.Fields().Len() {
+		f := d.Fields().Get(i)
+		occurs := present[fieldOrOneofName(f)] == f
+		if !occurs && !p.marshalOptions.EmitDefaultValues {
+			continue
+		}
+		start := len(p.out)
+		p.writeSeparator()
+		p.out = append(p.out, `"`+p.jsonName(f)+`":`...)
+		valueStart := len(p.out)
+		var err error
+		switch {
+		case !occurs:
+			err = p.writeSingular(f, nil)
+		case f.Cardinality() == protoreflect.Repeated:
+			err = p.writeRepeated(f, wire)
+		default:
+			err = p.writeSingular(f, wire)
+		}
+		if err != nil {
+			return err
+		}
+		if len(p.out) == valueStart { // The field has its default value.
+			p.out = p.out[:start]
+		}
+	}
+	return p.emit([]byte("}"))
+}
+
+// writeSingular writes the value of the singular field f in wire, or nothing if
+// the field is omitted from JSON.
+func (p *protoToJSONConverter) writeSingular(f protoreflect.FieldDescriptor, wire []byte) error {
+	var last wireField
+	for w := range wireFields(wire) {
+		if w.number == f.Number() {
+			last = w
+		}
+	}
+	if f.Kind() == protoreflect.MessageKind && last.kind == protowire.BytesType {
+		content, err := p.mergedFieldContent(wire, f.Number())
+		if err != nil {
+			return err
+		}
+		return p.writeMessage(f.Message(), content)
+	}
+	value, err := p.convertField(f, last.encoded)
+	if err != nil {
+		return err
+	}
+	return p.emit(value)
+}
+
+// writeRepeated writes the list or map field f, several items at a time.
+func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wire []byte) error {
+	brackets := []byte("[]")
+	if f.IsMap() {
+		brackets = []byte("{}")
+	}
+	p.out = append(p.out, brackets[0])
+	var batch []byte
+	flush := func() error {
+		if len(batch) == 0 {
+			return nil
+		}
+		value, err := p.convertField(f, batch)
+		if batch = batch[:0]; err != nil || len(value) <= len(brackets) {
+			return err
+		}
+		p.writeSeparator()
+		return p.emit(value[1 : len(value)-1])
+	}
+	for w := range wireFields(wire) {
+		if w.number != f.Number() {
+			continue
+		}
+		var err error
+		if len(batch)+len(w.encoded) > p.partSize {
+			err = flush()
+		}
+		switch {
+		case err != nil:
+		case len(w.payload) <= p.partSize, f.Kind() == protoreflect.StringKind, f.Kind() == protoreflect.BytesKind:
+			batch = append(batch, w.encoded...)
+		case f.IsMap():
+			err = p.writeMapEntry(f, w.payload)
+		case f.Message() != nil:
+			p.writeSeparator()
+			err = p.writeMessage(f.Message(), w.payload)
+		default:
+			for packed := w.payload; len(packed) > 0 && err == nil; {
+				n := packedPrefixLen(f.Kind(), packed, p.partSize)
+				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
+				err = flush()
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := flush(); err != nil {
+		return err
+	}
+	return p.emit(brackets[1:])
+}
+
+// packedPrefixLen returns the length of a prefix of packed that is about size
+// bytes long and ends between two numbers.
+func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
+	const widest = 8
+	n := min((size/widest+1)*widest, len(packed))
+	switch kind {
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind,
+		protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+	default:
+		for n < len(packed) && packed[n-1] >= 0x80 { // The varint continues.
+			n++
+		}
+	}
+	return n
+}
+
+// writeMapEntry writes a large entry of the map field f.
+func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
+	// Map keys are printed differently from fields, so convert a map that has
+	// only the key. Its value must be valid by itself, which an empty Value is
+	// not.
+	var small []byte
+	for w := range wireFields(wire) {
+		if w.number == f.MapKey().Number() {
+			small = append(small[:0], w.encoded...)
+		}
+	}
+	if m := f.MapValue().Message(); m != nil && m.FullName() == valueType {
+		const nullValue = "\x08\x00"
+		small = appendField(small, f.MapValue().Number(), []byte(nullValue))
+	}
+	object, err := p.convertField(f, appendField(nil, f.Number(), small))
+	if err != nil {
+		return err
+	}
+	for member := range jsonElements(object) {
+		key, zero := splitMember(member)
+		p.writeSeparator()
+		p.out = append(append(p.out, key...), ':')
+		start := len(p.out)
+		if err := p.writeSingular(f.MapValue(), wire); err != nil {
+			return err
+		}
+		if len(p.out) == start {
+			p.out = append(p.out, zero...)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,233 @@
+package jwtauthn
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+)
+
+const (
+	// defaultCacheDuration is how long fetched keys stay valid if
+	// cache_duration is unset. It is Envoy's default.
+	defaultCacheDuration = 10 * time.Minute
+	// renewalLeadTime is how long before their expiry keys are fetched again.
+	// The lead time is a tenth of the cache duration if that is longer, but at
+	// most half of the cache duration. Requests keep using the existing keys
+	// during the fetch.
+	renewalLeadTime = 5 * time.Second
+	// defaultFetchTimeout limits a fetch if http_uri.timeout is unset. It is
+	// the value that istiod sets.
+	defaultFetchTimeout = 5 * time.Second
+	// defaultRefetchDelay is the minimum time between a failed fetch and the
+	// next one. It is Envoy's default for async_fetch. Without async_fetch,
+	// Envoy would fetch again for every request.
+	defaultRefetchDelay = time.Second
+	// unknownKeyRefetchAge is the minimum age that keys must have before a
+	// token with an unknown key triggers a new fetch. The limit is needed
+	// because any client can create such tokens.
+	unknownKeyRefetchAge = 10 * time.Second
+)
+
+// A jwksSource is a compiled remote_jwks. It specifies where the keys are and
+// how they are fetched.
+type jwksSource struct {
+	cluster, scheme, authority, path     string
+	timeout, cacheDuration, refetchDelay time.Duration
+	asyncFetch                           bool // fetch keys before a request needs them
+	maxRetries                           uint32
+	baseBackoff, maxBackoff              time.Duration // delays between retries
+}
+
+func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
+	at, err := url.Parse(c.GetHttpUri().GetUri())
+	if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
+		return s, fmt.Errorf("http_uri.uri: %q is not a valid server URL", c.GetHttpUri().GetUri())
+	}
+	s = jwksSource{
+		cluster: c.GetHttpUri().GetCluster(), scheme: at.Scheme, authority: at.Host, path: at.RequestURI(),
+		timeout:       c.GetHttpUri().GetTimeout().AsDuration(),
+		cacheDuration: xdsvalue.DurationOr(c.GetCacheDuration(), defaultCacheDuration),
+		asyncFetch:    c.GetAsyncFetch() != nil, refetchDelay: max(
+			xdsvalue.DurationOr(c.GetAsyncFetch().GetFailedRefetchDuration(), defaultRefetchDelay), time.Millisecond),
+	}
+	if s.timeout <= 0 {
+		s.timeout = defaultFetchTimeout
+	}
+	if r := c.GetRetryPolicy(); r != nil { // unset fields get Envoy's defaults
+		s.maxRetries = xdsvalue.ValueOr(r.GetNumRetries(), 1)
+		s.baseBackoff = max(xdsvalue.DurationOr(r.GetRetryBackOff().GetBaseInterval(), time.Second), time.Millisecond)
+		s.maxBackoff = max(xdsvalue.DurationOr(r.GetRetryBackOff().GetMaxInterval(), 10*s.baseBackoff), s.baseBackoff)
+	}
+	return s, nil
+}
+
+// A jwksFetcher fetches and caches the keys of one jwksSource. All filters with
+// the same source share it, so the keys survive a configuration push.
+type jwksFetcher struct {
+	jwksSource
+	clusters   *cluster.Manager
+	outages    *callout.OutageTracker
+	latestJWKS atomic.Pointer[fetchedJWKS]
+
+	mu sync.Mutex
+	// fetchDone is closed when the fetch in flight ends. It is nil if no fetch
+	// is in flight.
+	fetchDone        chan struct{}
+	nextFetchAllowed time.Time // earliest start of the next fetch
+}
+
+// A fetchedJWKS is the result of a successful fetch.
+type fetchedJWKS struct {
+	keys                          *keySet
+	bodyHash                      [sha256.Size]byte
+	fetchedAt, renewAt, expiresAt time.Time
+}
+
+// currentKeys returns the keys that are valid at now. If there are none, it
+// starts a fetch and waits for it. It returns [callout.ErrAborted] if the
+// client disconnects while waiting. Any other error means that no keys are
+// available.
+func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCounters) (*keySet, error) {
+	if l := r.latestJWKS.Load(); l != nil && now.Before(l.expiresAt) {
+		if now.After(l.renewAt) {
+			r.startFetch(now, c)
+		}
+		return l.keys, nil
+	}
+	if err := r.waitForFetch(x, r.startFetch(now, c)); err != nil {
+		return nil, err
+	}
+	if l := r.latestJWKS.Load(); l != nil && time.Now().Before(l.expiresAt) {
+		return l.keys, nil
+	}
+	return nil, errNoKeys
+}
+
+var errNoKeys = errors.New("JWKS is not available")
+
+// newerKeys returns a key set that is newer than stale, which lacks the key for
+// a token. It fetches the keys again if they are at least unknownKeyRefetchAge
+// old. It returns nil if there is no newer set.
+func (r *jwksFetcher) refetchKeys(x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters) (*keySet, error) {
+	l := r.latestJWKS.Load()
+	if l.keys == stale && now.Sub(l.fetchedAt) >= unknownKeyRefetchAge {
+		if err := r.waitForFetch(x, r.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {
+			return nil, err
+		}
+		l = r.latestJWKS.Load()
+	}
+	if l.keys == stale {
+		return nil, nil
+	}
+	return l.keys, nil
+}
+
+// waitForFetch waits until done is closed or the client of x disconnects. It
+// returns errNoKeys if done is nil.
+func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) error {
+	if done == nil {
+		return errNoKeys
+	}
+	return callout.WaitUnlessAborted(x, done)
+}
+
+// startFetch starts a fetch unless one is already in flight, and returns a
+// channel that is closed when the fetch ends. It returns nil if the delay after
+// a failed fetch has not yet passed.
+func (r *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.fetchDone == nil && !now.Before(r.nextFetchAllowed) {
+		r.fetchDone = make(chan struct{})
+		go r.runFetch(c)
+	}
+	return r.fetchDone
+}
+
+func (r *jwksFetcher) runFetch(c *filterCounters) {
+	// A cluster from the same push may not exist yet.
+	known := r.clusters.Get(r.cluster) != nil
+	l, err := r.fetchWithRetries()
+	if err == nil {
+		if old := r.latestJWKS.Load(); old != nil && old.bodyHash == l.bodyHash {
+			// Keep the same pointer, so that cached tokens stay verified.
+			l.keys = old.keys
+		}
+		r.latestJWKS.Store(l)
+	}
+	if known || !r.asyncFetch {
+		r.outages.RecordCall("the JWKS endpoint", r.cluster, true, err)
+	}
+	c.recordFetch(err)
+	next := r.refetchDelay
+	if err == nil {
+		next = time.Until(l.renewAt)
+	}
+	if r.asyncFetch {
+		r.scheduleFetch(next)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && known {
+		r.nextFetchAllowed = time.Now().Add(r.refetchDelay)
+	}
+	close(r.fetchDone)
+	r.fetchDone = nil
+}
+
+// fetchWithRetries fetches the keys and retries failures up to r.maxRetries
+// times with jittered exponential backoff. r.timeout limits all attempts
+// together.
+func (r *jwksFetcher) fetchWithRetries() (l *fetchedJWKS, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), r.timeout)
+	defer cancel()
+	wait := r.baseBackoff
+	for left := r.maxRetries; ; left-- {
+		if l, err = r.fetchOnce(ctx); err == nil || left == 0 {
+			return l, err
+		}
+		select {
+		case <-time.After(rand.N(wait)):
+			wait = min(2*wait, r.maxBackoff)
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+func (r *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
+	q := &message.Head{Method: http.MethodGet, Scheme: r.scheme, Authority: r.authority, Path: r.path}
+	head, body, err := rpc.DoHTTP(ctx, r.clusters, r.cluster, q, nil)
+	if err != nil {
+		return nil, err
+	}
+	if head.Status != http.StatusOK {
+		return nil, fmt.Errorf("cluster %q: HTTP status %d", r.cluster, head.Status)
+	}
+	set, err := parseJWKS(body)
+	if err != nil {
+		return nil, fmt.Errorf("cluster %q: response is not a valid JWKS: %w", r.cluster, err)
+	}
+	now := time.Now()
+	early := min(max(renewalLeadTime, r.cacheDuration/10), r.cacheDuration/2)
+	return &fetchedJWKS{
+		keys: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(r.cacheDuration - early),
+		expiresAt: now.Add(r.cacheDuration),
+	}, nil
+}

@@ -1,0 +1,286 @@
+package jwtauthn
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// A jwksServer is an HTTP server that returns the same JWKS until the test sets
+// another body.
+type jwksServer struct {
+	*httptest.Server
+	body         atomic.Pointer[string] // an empty body causes status 503
+	requestCount atomic.Int32
+	responseGate atomic.Pointer[chan struct{}] // if set, responses wait until it is closed
+}
+
+func (s *jwksServer) setBody(body string) { s.body.Store(&body) }
+
+func (s *jwksServer) blockResponses() {
+	c := make(chan struct{})
+	s.responseGate.Store(&c)
+}
+
+func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.requestCount.Add(1)
+	if held := s.responseGate.Load(); held != nil {
+		select {
+		case <-*held:
+		case <-r.Context().Done():
+			return
+		}
+	}
+	if r.URL.RequestURI() != "/keys?a=1" || r.Host != "keys.example" {
+		http.NotFound(w, r)
+		return
+	}
+	if body := *s.body.Load(); body != "" {
+		_, _ = w.Write([]byte(body))
+		return
+	}
+	w.WriteHeader(http.StatusServiceUnavailable)
+}
+
+// newJWKSServer starts a server that returns body. It also returns a cluster
+// manager whose cluster "keys" points to the server.
+func newJWKSServer(t *testing.T, body string) (*jwksServer, *cluster.Manager) {
+	s := &jwksServer{}
+	s.setBody(body)
+	s.Server = httptest.NewServer(s)
+	t.Cleanup(s.Close)
+	m := cluster.NewManager(cluster.Options{})
+	t.Cleanup(m.Close)
+	at := s.Listener.Addr().String()
+	const many = 1 << 30
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"keys": {
+		Name: "keys", CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1,
+				Hops: []compiled.Hop{{Dial: at}},
+			},
+		},
+	}}})
+	return s, m
+}
+
+func remoteProviderJSON(fields string) string {
+	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
+}
+
+// soleFetcher returns the JWKS fetcher of the filter's only provider.
+func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher { return f.(*httpFilter).soleProvider.fetcher }
+
+// TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a
+// single fetch, and that a push does not cause another fetch.
+func TestConcurrentRequestsShareFetch(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	s.blockResponses()
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	var wg sync.WaitGroup
+	for range 50 {
+		wg.Go(func() {
+			if got := runFilter(f, New("GET", "/", token)); got != "" {
+				t.Error(got)
+			}
+		})
+	}
+	for s.requestCount.Load() == 0 {
+		time.Sleep(time.Millisecond)
+	}
+	close(*s.responseGate.Load())
+	wg.Wait()
+	pushed := w.buildFilter(t, remoteProviderJSON(""), `,"strip_failure_response":true`)
+	if got := runFilter(pushed, New("GET", "/", token)); got != "" || s.requestCount.Load() != 1 {
+		t.Errorf("%q after %d fetches", got, s.requestCount.Load())
+	}
+}
+
+// TestUnknownKeyTriggersRefetch verifies that a token with an unknown key
+// causes one new fetch, unless the keys were fetched recently.
+func TestUnknownKeyTriggersRefetch(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	rotated := bearerHeader(w.sign(t, "ES256", `{"iss":"me"}`))
+	for range 3 {
+		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() ||
+			s.requestCount.Load() != 1 {
+			t.Fatalf("%q after %d fetches", got, s.requestCount.Load())
+		}
+	}
+	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
+	onlyProviderJWKSFetcher(f).latestJWKS.Load().fetchedAt = time.Now().Add(-unknownKeyRefetchAge)
+	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
+		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
+	}
+}
+
+// TestRemovedKeyInvalidatesCachedToken verifies that a token is rejected after
+// its signing key is removed from the JWKS, even if the token is cached.
+func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256", "ES256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	if got := runFilter(f, New("GET", "/", token)); got != "" {
+		t.Fatal(got)
+	}
+	s.setBody(w.jwksJSON(t, "ES256"))
+	onlyProviderJWKSFetcher(f).latestJWKS.Load().expiresAt = time.Now()
+	if got := runFilter(f, New("GET", "/", token)); got != "401 "+statusUnknownKey.String() {
+		t.Errorf("%q", got)
+	}
+}
+
+// TestTokensAreRejectedWithoutKeys verifies that all tokens are rejected while
+// no valid keys are available. Requests that need no token still pass.
+func TestTokensAreRejectedWithoutKeys(t *testing.T) {
+	w0 := sharedTestIssuer()
+	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
+		s, clusters := newJWKSServer(t, body)
+		w := newTestEnv(clusters)
+		f := w.buildFilter(t, remoteProviderJSON(""),
+			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+		onlyProviderJWKSFetcher(f).refetchDelay = time.Hour // no refetch until the test allows it
+		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+		for range 3 {
+			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
+				t.Errorf("%.10q: %q", body, got)
+			}
+		}
+		if got := runFilter(f, New("GET", "/")); got != "" || s.requestCount.Load() != 1 {
+			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
+		}
+		s.setBody(w0.jwksJSON(t, "RS256"))
+		onlyProviderJWKSFetcher(f).nextFetchAllowed = time.Now()
+		if got := runFilter(f, New("GET", "/", token)); got != "" {
+			t.Errorf("%.10q: afterwards %q", body, got)
+		}
+	}
+}
+
+// TestKeyRenewalAndExpiry verifies that requests keep using keys while those
+// are being renewed, and that the keys expire if renewal keeps failing.
+func TestKeyRenewalAndExpiry(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	send := func() string { return runFilter(f, New("GET", "/", token)) }
+	if got := send(); got != "" {
+		t.Fatal(got)
+	}
+	r := onlyProviderJWKSFetcher(f)
+	r.latestJWKS.Load().renewAt = time.Now()
+	old := r.latestJWKS.Load()
+	if got := send(); got != "" {
+		t.Errorf("while keys are renewed: %q", got)
+	}
+	for r.latestJWKS.Load() == old {
+		time.Sleep(time.Millisecond)
+	}
+	if r.latestJWKS.Load().keys != old.keys {
+		t.Error("the same keys are other ones")
+	}
+	s.setBody("")
+	r.latestJWKS.Load().expiresAt = time.Now()
+	if got := send(); got != "401 Jwks remote fetch is failed" {
+		t.Errorf("with expired keys: %q", got)
+	}
+}
+
+// TestSlowJWKSEndpoint verifies that a fetch obeys its timeout and retry count,
+// and that a request stops waiting when its client disconnects.
+func TestSlowJWKSEndpoint(t *testing.T) {
+	s, clusters := newJWKSServer(t, "")
+	w := newTestEnv(clusters)
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	f := w.buildFilter(t,
+		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
+	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
+		t.Errorf("%d attempts", s.requestCount.Load())
+	}
+	s.blockResponses()
+	f = w.buildFilter(t, strings.Replace(remoteProviderJSON(""), `"5s"`, `"0.05s"`, 1), "")
+	if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
+		t.Errorf("%q", got)
+	}
+	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
+	x := New("GET", "/", token)
+	CallbacksOf(x).Abort = make(chan struct{})
+	close(CallbacksOf(x).Abort)
+	if a := f.Request(x); a != filter.Abandon {
+		t.Errorf("a client that left: %v", a)
+	}
+}
+
+// TestBackgroundFetch verifies that async_fetch fetches the keys before any
+// request needs them.
+func TestBackgroundFetch(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t,
+		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for s.requestCount.Load() < 3 && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	if onlyProviderJWKSFetcher(f).latestJWKS.Load() == nil {
+		t.Error("no keys")
+	}
+}
+
+// TestTokenCacheSizeLimit verifies that the token cache stays within
+// maxTokenCacheBytes and keeps the tokens that are in use.
+func TestTokenCacheSizeLimit(t *testing.T) {
+	var c tokenCache
+	const size = 10_000
+	for i := range 5 * maxTokenCacheBytes / size {
+		c.put(1, &verifiedToken{raw: fmt.Sprint(i), size: size})
+		if c.get(1, "0") == nil {
+			t.Fatalf("a token that is in use is forgotten after %d others", i)
+		}
+	}
+	if n := (len(c.current) + len(c.previous)) * size; n > maxTokenCacheBytes {
+		t.Errorf("%d bytes", n)
+	}
+	if c.get(1, "1") != nil {
+		t.Error("nothing is forgotten")
+	}
+}
+
+func TestUnsupportedKeysAreSkipped(t *testing.T) {
+	var set struct{ Keys []map[string]any }
+	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, "RS256", "ES256")), &set); err != nil {
+		t.Fatal(err)
+	}
+	set.Keys = append(set.Keys, map[string]any{"kty": "AKP"},
+		map[string]any{"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA"},
+		map[string]any{"kty": "RSA", "alg": "ES256", "n": "AQAB", "e": "AQAB"})
+	set.Keys[0]["x5c"] = []string{"a certificate that is out of date"}
+	delete(set.Keys[1], "crv")
+	text, _ := json.Marshal(map[string]any{"keys": set.Keys})
+	if k, err := parseJWKS(text); err != nil || len(k.keys) != 2 {
+		t.Errorf("%v, %v", k, err)
+	}
+}

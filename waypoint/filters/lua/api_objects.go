@@ -1,0 +1,242 @@
+package lua
+
+import (
+	"encoding/base64"
+	"log/slog"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// An objectClass is a type of object in Envoy's Lua API.
+type objectClass uint8
+
+const (
+	handleClass objectClass = iota
+	headersClass
+	bufferClass
+	streamInfoClass
+	filterStateClass
+	connectionClass
+	connectionInfoClass
+	sslClass
+	dynamicMetadataClass
+	metadataClass
+	routeClass // also for a virtual host
+	publicKeyClass
+	statsClass
+	counterClass
+	gaugeClass
+	histogramClass
+	classCount
+)
+
+// methods returns the Lua methods of the class, including __pairs if it has
+// one.
+func (c objectClass) methods() vm.Library {
+	return [classCount]func() vm.Library{
+		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
+		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
+		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
+		metadataClass: metadataMethods, routeClass: routeMethods, publicKeyClass: keyMethods, statsClass: statsMethods,
+		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
+	}[c]()
+}
+
+// These are the two log levels that Envoy has and slog lacks.
+const (
+	levelTrace    = slog.LevelDebug - 4
+	levelCritical = slog.LevelError + 4
+)
+
+// metatableFor returns the metatable of class c, which it creates on first use.
+// As in Envoy, every object has the logging methods.
+func (s *scriptState) metatableFor(c objectClass) *vm.Table {
+	if s.classMetatables[c] != nil {
+		return s.classMetatables[c]
+	}
+	methods := c.methods()
+	for name, level := range map[string]slog.Level{
+		"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo,
+		"logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
+	} {
+		methods[name] = func(t *vm.Thread) int {
+			s.log(t, level, t.CheckString(2))
+			return 0
+		}
+	}
+	index, meta := s.NewLibrary(methods), s.NewTable(0, 3)
+	s.SetField(meta, "__index", index.Value())
+	s.SetField(meta, "__pairs", index.Field("__pairs"))
+	s.SetField(meta, "__metatable", vm.Bool(false))
+	s.Append(s.Registry, meta.Value())
+	s.classMetatables[c] = meta
+	return meta
+}
+
+// pushObject pushes a new Lua object that wraps data, and returns 1. The object
+// may keep the call alive.
+func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
+	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), scriptCallSize).Value())
+}
+
+// runningCall returns the call that t is running. Lua API objects exist only
+// within calls.
+func runningCall(t *vm.Thread) *scriptCall { return t.Host().(*scriptCall) }
+
+// receiverData returns the data of the Lua object whose method is being called.
+// It raises an error if the data is not a T.
+func receiverData[T any](t *vm.Thread) T {
+	if u := t.Arg(1).Userdata(); u != nil {
+		if data, ok := u.Data.(T); ok {
+			return data
+		}
+	}
+	t.ArgTypeError(1, "object")
+	panic("unreachable")
+}
+
+// callOf returns the call of the receiver, which is the handle or an object
+// that describes its request. It raises an error if that call is not the
+// running one.
+func receiverCall(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
+
+// objectAccessor returns a Lua method that returns an object of the given class
+// for the same call.
+func objectAccessor(of objectClass) vm.Native {
+	return func(t *vm.Thread) int {
+		c := receiverCall(t)
+		return c.pushObject(t, of, c)
+	}
+}
+
+// returnOptional returns text to the script, or no value if ok is false. No
+// value differs from nil. For example, tostring(headers:get("x")) fails for a
+// missing header, as it does in Envoy.
+func returnOptionalString(t *vm.Thread, text string, ok bool) int {
+	if !ok {
+		return 0
+	}
+	return t.Return(t.String(text))
+}
+
+// noopMethod implements the methods in unsupportedMethods that return nothing.
+func noopMethod(*vm.Thread) int { return 0 }
+
+func handleMethods() vm.Library {
+	// configured returns a Lua method whose result is an object that wraps a
+	// part of the configuration.
+	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.Native {
+		return func(t *vm.Thread) int {
+			c := receiverCall(t)
+			return c.pushObject(t, of, part(c))
+		}
+	}
+	return vm.Library{
+		"headers": func(t *vm.Thread) int {
+			c := receiverCall(t)
+			if c.headers.Meta == nil {
+				c.headerView.call = c
+				c.headers = vm.Userdata{Data: &c.headerView, Meta: c.state.metatableFor(headersClass), Size: scriptCallSize}
+			}
+			return t.Return(c.headers.Value())
+		},
+		"requestHeaders": func(t *vm.Thread) int {
+			c := receiverCall(t)
+			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
+		},
+		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
+		"respond": respond, "httpCall": httpCall,
+
+		"metadata":    configured(metadataClass, (*scriptCall).routeMetadata),
+		"route":       configured(routeClass, (*scriptCall).routeMetadata),
+		"virtualHost": configured(routeClass, (*scriptCall).virtualHostMetadata),
+		"filterContext": configured(metadataClass,
+			func(c *scriptCall) *structpb.Struct { return c.filterContext }),
+		"streamInfo":           objectAccessor(streamInfoClass),
+		"connection":           objectAccessor(connectionClass),
+		"connectionStreamInfo": objectAccessor(connectionInfoClass),
+		"stats": func(t *vm.Thread) int {
+			c := receiverCall(t)
+			return c.pushObject(t, statsClass, c.f.stats)
+		},
+		"clearRouteCache": func(t *vm.Thread) int {
+			t.SpendSteps(500) // for matching the routes again
+			receiverCall(t).x.ClearRoute()
+			return 0
+		},
+		"timestamp":       func(t *vm.Thread) int { return t.Return(vm.Number(float64(timestamp(t)))) },
+		"timestampString": func(t *vm.Thread) int { return t.Return(t.String(strconv.FormatInt(timestamp(t), 10))) },
+
+		"base64Escape": base64Escape, "base64Decode": base64Decode,
+		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noopMethod,
+	}
+}
+
+func (c *scriptCall) route() *route.Route {
+	r, _ := c.x.Route()
+	matched, _ := r.(*route.Route)
+	return matched
+}
+
+func (c *scriptCall) routeMetadata() *structpb.Struct {
+	if r := c.route(); r != nil {
+		return c.f.metadata(r.Metadata)
+	}
+	return nil
+}
+
+func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
+	if r := c.route(); r != nil && r.VirtualHost != nil {
+		return c.f.metadata(r.VirtualHost.Metadata)
+	}
+	return nil
+}
+
+// resolutionMicrosecond is the value of EnvoyTimestampResolution.MICROSECOND.
+const resolutionMicrosecond = 1
+
+func timestamp(t *vm.Thread) int64 {
+	if t.OptInt(2, 0) == resolutionMicrosecond {
+		return time.Now().UnixMicro()
+	}
+	return time.Now().UnixMilli()
+}
+
+func base64Escape(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.SpendSteps(len(text) / 4)
+	t.ChargeScratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
+}
+
+// base64Decode implements handle:base64Decode. It is as lenient as Envoy: it
+// ignores white space, and padding may be missing or consist of dots.
+func base64Decode(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.SpendSteps(len(text))
+	t.ChargeScratch(2 * len(text))
+	text = strings.Map(func(r rune) rune {
+		switch r {
+		case ' ', '\t', '\n', '\v', '\f', '\r':
+			return -1
+		case '.':
+			return '='
+		}
+		return r
+	}, text)
+	encoding := base64.RawStdEncoding
+	if strings.HasSuffix(text, "=") {
+		encoding = base64.StdEncoding
+	}
+	plain, err := encoding.DecodeString(text)
+	if err != nil {
+		return t.Return(vm.Value{})
+	}
+	return t.Return(t.Bytes(plain))
+}

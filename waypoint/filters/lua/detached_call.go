@@ -1,0 +1,109 @@
+package lua
+
+import (
+	"sync"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// detachedCallbacks is the [filter.Callbacks] of a script that runs while a
+// body streams. Such a script may run on a goroutine other than the request's,
+// so it gets a copy of the exchange. The copy's callbacks provide only the
+// route and the trace headers.
+type detachedCallbacks struct {
+	filter.Callbacks
+	route        any
+	cluster      string
+	traceHeaders header.Fields
+}
+
+func (d *detachedCallbacks) Route() (any, string) { return d.route, d.cluster }
+func (*detachedCallbacks) ClearRoute()            {}
+func (*detachedCallbacks) OnAbort(func()) bool    { return true }
+
+func (d *detachedCallbacks) InjectTrace(request *message.Head) {
+	for name, value := range d.traceHeaders.Lines {
+		request.Fields.SetName(name, value)
+	}
+}
+
+// detach replaces the call's exchange and headers with copies.
+func (c *scriptCall) detach() {
+	x, d, traced := c.x, &detachedCallbacks{}, &message.Head{}
+	d.route, d.cluster = x.Route()
+	x.InjectTrace(traced)
+	d.traceHeaders = traced.Fields
+
+	clone := &filter.Exchange{
+		Callbacks: d, Conn: x.Conn, Request: &message.Head{}, Record: new(*x.Record), State: x.State.Clone(),
+	}
+	clone.Request.CopyFrom(x.Request)
+	x.Metadata.Namespaces(func(name string, s *structpb.Struct) bool {
+		clone.Metadata.Merge(name, s)
+		return true
+	})
+	head := &message.Head{}
+	head.CopyFrom(c.head)
+
+	c.pendingChanges, _ = x.Local(c.f).(*pendingChanges)
+	if c.pendingChanges == nil {
+		c.pendingChanges = &pendingChanges{changes: map[stateEntryKey]func(*filter.Exchange){}}
+		x.SetLocal(c.f, c.pendingChanges)
+	}
+	c.x, c.head = clone, head
+}
+
+// A changeKey identifies an entry of the dynamic metadata or of the filter
+// state.
+type stateEntryKey struct {
+	isFilterState  bool
+	namespace, key string
+}
+
+// pendingChanges holds the metadata and filter state that a detached script has
+// written. The changes are applied to the request when the response arrives and
+// when the request ends.
+type pendingChanges struct {
+	mu      sync.Mutex
+	changes map[stateEntryKey]func(*filter.Exchange)
+}
+
+// setEntry calls apply to set the metadata or filter state entry key, and
+// charges size bytes for its value. If the call is detached, it also queues
+// apply for the original exchange.
+func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, apply func(*filter.Exchange)) {
+	const overhead = 256
+	size += len(key.namespace) + len(key.key) + overhead
+	t.SpendSteps(50 + len(c.entrySizes) + size/32)
+	c.chargeMemory(t, size-c.entrySizes[key])
+	if c.entrySizes == nil {
+		c.entrySizes = map[stateEntryKey]int{}
+	}
+	c.entrySizes[key] = size
+	apply(c.x)
+	if p := c.pendingChanges; p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.changes[key] = apply
+	}
+}
+
+// applyPending applies the changes that a detached script has queued to x. It
+// must be called on the request's goroutine.
+func (f *httpFilter) applyPendingChanges(x *filter.Exchange) {
+	p, ok := x.Local(f).(*pendingChanges)
+	if !ok {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, apply := range p.changes {
+		apply(x)
+	}
+	clear(p.changes)
+}

@@ -1,0 +1,237 @@
+package lua
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"unsafe"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A scriptCall is one invocation of envoy_on_request or envoy_on_response.
+type scriptCall struct {
+	f             *httpFilter
+	x             *filter.Exchange
+	head          *message.Head
+	filterContext *structpb.Struct // returned by handle:filterContext()
+	state         *scriptState
+	task          *vm.Thread
+
+	isResponse     bool
+	headersChanged bool
+	action         filter.Action // set together with errRequestEnded
+	body           *bodyBuffer   // nil until the script calls body
+	// stream is nil until the script waits for chunks or trailers.
+	stream *bodyStream
+	// pending is set once the headers have been forwarded. From then on, x and
+	// head are copies.
+	pendingChanges *pendingChanges
+
+	// keptBytes is the number of bytes that the script has added to the
+	// request. entrySizes holds the part of that total for each metadata or
+	// filter state key.
+	addedBytes int
+	entrySizes map[stateEntryKey]int
+
+	// Nearly every script uses these two objects, so they share the call's
+	// allocation.
+	handle, headers vm.Userdata
+	headerView      headerView
+}
+
+const scriptCallSize = int(unsafe.Sizeof(scriptCall{}))
+
+// errRequestEnded aborts a script whose request has ended, because it has a
+// local reply or the client has disconnected.
+var errRequestEnded = errors.New("the request has ended")
+
+// abortWith aborts the script and makes the filter return the action a.
+func (c *scriptCall) abortWith(a filter.Action) {
+	c.action = a
+	vm.Abort(errRequestEnded)
+}
+
+// abortf aborts the script and fails the request. It is used when the script
+// does something that Envoy permits and this proxy does not.
+func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
+
+// run runs the script until it returns or waits for a part of the body, and
+// returns the filter's action.
+func (c *scriptCall) run(p *program) filter.Action {
+	x := c.x
+	c.f.executions.Inc()
+	s, err := p.acquireState(x.Conn)
+	if err != nil {
+		return x.Reply(c.f.failureReply(err))
+	}
+	c.state, c.task = s, s.startTask(c)
+	waiting, err := c.resume(p.stepLimit, c.pushHandler)
+	if !waiting {
+		c.closeTask(err)
+	}
+	s.Unlock()
+
+	action := c.applyResult(err, waiting)
+	if waiting {
+		c.startStream()
+	} else {
+		c.clearRequestRefs()
+	}
+	return action
+}
+
+// closeTask closes the call's Lua task, which ended with err. If that resets
+// the Lua state, the request does not fail, because its script has already run.
+func (c *scriptCall) closeTask(err error) {
+	if err := c.state.closeTask(c.task, err); err != nil {
+		c.f.errors.Inc()
+		c.f.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.f.Name(), "err", err)
+	}
+}
+
+func (c *scriptCall) pushHandler(t *vm.Thread) {
+	handler := c.state.onRequest
+	if c.isResponse {
+		handler = c.state.onResponse
+	}
+	t.ChargeRetained(scriptCallSize)
+	c.handle = vm.Userdata{Data: c, Meta: c.state.metatableFor(handleClass), Size: scriptCallSize}
+	t.Return(handler, c.handle.Value())
+}
+
+// resume continues the script and reports whether it is now waiting for the
+// body.
+func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
+	yielded, err := c.task.Resume(steps, push)
+	if yielded && (c.stream == nil || c.stream.awaitedPart == awaitsNothing) {
+		return false, errUnexpectedYield
+	}
+	return yielded, err
+}
+
+// unreservedBytes is the number of bytes that a script may add to a request
+// without a reservation. The fixed memory cost of a request covers that much.
+const unreservedBytes = 4 << 10
+
+// applyResult applies the script's changes or its error err to the request, and
+// returns the filter's action. waiting is true if the script is suspended until
+// more of the body arrives.
+func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
+	ended := errors.Is(err, errRequestEnded)
+	if err != nil && !ended {
+		if reply := c.f.handleError(err); reply != nil {
+			return c.x.Reply(*reply)
+		}
+	}
+	// While the script waits, its task accounts for this memory.
+	if c.addedBytes > unreservedBytes && !waiting && !c.x.HoldMemory(c.addedBytes) {
+		return c.x.Reply(c.f.failureReply(vm.ErrMemoryLimit))
+	}
+	if ended {
+		return c.action
+	}
+	if b := c.body; b != nil && b.changed {
+		c.x.SetBody(b.bytes)
+		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
+	}
+	if c.headersChanged && !c.isResponse && c.f.clearRoute {
+		c.x.ClearRoute()
+	}
+	return filter.Continue
+}
+
+// clearRefs drops the call's references to the request. This is needed because
+// a script can keep the call alive by storing one of its objects in a global
+// variable.
+func (c *scriptCall) clearRequestRefs() {
+	if c.body != nil {
+		c.body.bytes = nil
+	}
+	c.f, c.x, c.head, c.filterContext, c.task = nil, nil, nil, nil, nil
+	c.stream, c.pendingChanges, c.entrySizes = nil, nil, nil
+}
+
+// chargeMemory accounts for n bytes that the script adds to the request.
+func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
+	t.ChargeRetained(n)
+	c.addedBytes += n
+}
+
+// handleError counts and logs a script's error. It returns a local reply if the
+// request must fail, and nil if the request continues.
+func (f *httpFilter) handleError(err error) *filter.Reply {
+	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.Unsupported) {
+		return new(f.failureReply(err))
+	}
+	f.errors.Inc()
+	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
+	return nil
+}
+
+// failureReply counts and logs an error that fails the request, and returns the
+// local reply for it.
+func (f *httpFilter) failureReply(err error) filter.Reply {
+	f.errors.Inc()
+	f.warn("a Lua script was aborted; the request fails", "err", err)
+	reason := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
+	if errors.Is(err, vm.ErrMemoryLimit) {
+		return callout.NoMemoryReply(reason)
+	}
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
+		Cause: failures.FilterFailed, Reason: reason,
+	}
+}
+
+// checkScope returns c if it is the call that t is running, and otherwise
+// raises the same error as Envoy. The objects of one call are invalid in any
+// other call.
+func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
+	if t.Host() != c {
+		t.Errorf("object used outside of proper scope")
+	}
+	return c
+}
+
+// checkUnsent raises a Lua error that names action if the headers have already
+// been forwarded.
+func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
+	if c.pendingChanges != nil {
+		t.Errorf("cannot %s after the headers have been forwarded", action)
+	}
+}
+
+// respond implements handle:respond(headers, body).
+func respond(t *vm.Thread) int {
+	c := receiverCall(t)
+	c.checkHeadersUnsent(t, "call respond()")
+	if c.isResponse {
+		t.Errorf("respond not currently supported in the response path")
+	}
+	r := filter.Reply{
+		Details: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
+		Body: t.OptString(3, ""),
+	}
+	size := 2*len(r.Body) + eachHeader(t, t.CheckTable(2), func(name, value string) {
+		if name == ":status" {
+			r.Status, _ = strconv.Atoi(value) // 0 is rejected below
+		} else {
+			r.Headers = callout.AppendHeader(r.Headers, name, value)
+		}
+	})
+	if r.Status < 200 || r.Status > 599 {
+		t.Errorf(":status must be between 200-599")
+	}
+	c.chargeMemory(t, size)
+	c.abortWith(c.x.Reply(r))
+	return 0
+}

@@ -1,0 +1,100 @@
+package lua
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// A scriptState is a Lua state that has loaded a script. The lock of the
+// embedded [vm.State] guards all fields.
+type scriptState struct {
+	*vm.State
+	program               *program
+	onRequest, onResponse vm.Value
+	classMetatables       [classCount]*vm.Table // metatables, created on first use
+	openTasks             int
+	retired               bool // no further call may start
+}
+
+// newState creates a Lua state and runs the script's top-level code in it.
+func (p *program) newState(memory *memoryAccount, observe func(vm.UndeclaredReference)) (*scriptState, error) {
+	s := &scriptState{State: vm.New(memory), program: p}
+	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
+	resolutions := s.NewTable(0, 2)
+	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
+	s.SetField(resolutions, "MICROSECOND", vm.Int(resolutionMicrosecond))
+	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
+
+	task := s.startTask(nil)
+	yielded, err := task.Resume(p.stepLimit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	if yielded {
+		err = errUnexpectedYield
+	}
+	// As in Envoy, assigning to these globals later has no effect.
+	s.onRequest, s.onResponse = s.pinFunction("envoy_on_request"), s.pinFunction("envoy_on_response")
+	if retained := s.closeTask(task, err); err == nil {
+		err = retained
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+var errUnexpectedYield = errors.New("script performed an unexpected yield")
+
+// pinFunction returns the global function with the given name and keeps it
+// reachable. It returns Lua's nil if there is no such function.
+func (s *scriptState) pinFunction(name string) vm.Value {
+	v := s.Globals().Field(name)
+	if v.Kind() != vm.KindFunction {
+		return vm.Value{}
+	}
+	s.Append(s.Registry, v)
+	return v
+}
+
+func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
+	s.openTasks++
+	return s.NewTask(c)
+}
+
+// closeTask closes a task that ended with err. If the script's globals have
+// outgrown their memory limit, it retires the state and returns an error.
+func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
+	s.CloseTask(task)
+	p := s.program
+	if limit := p.memory.retainedLimit(len(p.stateSlots)); !s.retired && s.RetainsMoreThan(limit) {
+		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
+	}
+	// Other limits leave the globals in place. Otherwise a client could reset a
+	// script's counters by sending a request that exceeds a limit.
+	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
+	if s.openTasks--; s.retired && s.openTasks == 0 {
+		s.Close()
+		for i := range p.stateSlots {
+			p.stateSlots[i].state.CompareAndSwap(s, nil)
+		}
+	}
+	return tooLarge
+}
+
+// log writes a message of the script to the proxy's log.
+func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
+	log := s.program.deps.Log
+	if !log.Enabled(context.Background(), level) {
+		return
+	}
+	t.SpendSteps(1000 + len(text))
+	t.ChargeScratch(3 * len(text)) // for formatting
+	name := canonicalFilterName
+	if c := t.Host().(*scriptCall); c != nil {
+		name = c.f.Name()
+	}
+	log.Log(context.Background(), level, "script log: "+text, "filter", name)
+}

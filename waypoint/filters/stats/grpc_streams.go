@@ -1,0 +1,209 @@
+package stats
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// A streamTracker holds a filter's in-flight gRPC requests. At each reporting
+// interval it reports the messages of all of them, so that a stream that lasts
+// for days appears in rates even if it is idle at that moment. Its timer runs
+// only while there are streams.
+type streamTracker struct {
+	chainMetrics *metrics.Chain
+	shards       [8]streamShard
+	timerRunning atomic.Bool
+	timer        atomic.Pointer[time.Timer]
+}
+
+type streamShard struct {
+	mu          sync.Mutex
+	firstStream *grpcStream
+	_           [48]byte // keeps locks on separate cache lines
+}
+
+// A stream is the state of one tracked gRPC request. The lock of its shard
+// guards all fields except forwarded.
+type grpcStream struct {
+	tracker    *streamTracker
+	x          *filter.Exchange
+	shard      int
+	prev, next *grpcStream
+
+	messages                            *filter.MessageCounts
+	use                                 uint64 // generation of messages for this request
+	reportedRequests, reportedResponses uint64 // messages reported so far
+
+	// forwarded is set when the request starts to be sent upstream. From then
+	// on, the data that labelRecord needs is known. That data does not change
+	// while the body is streaming, because a request is retried only after its
+	// body has ended.
+	forwarded       atomic.Bool
+	labelRecord     telemetry.Record // only the source and destination fields
+	labelValues     metrics.Values   // results of the label expressions
+	labelsEvaluated bool
+}
+
+var (
+	lastShard  atomic.Uint32
+	streamPool = sync.Pool{
+		New: func() any { return &grpcStream{shard: int(lastShard.Add(1) % uint32(len(streamTracker{}.shards)))} },
+	}
+)
+
+// track starts tracking the gRPC request x and returns its stream.
+func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
+	s := streamPool.Get().(*grpcStream)
+	s.tracker, s.x = t, x
+	s.messages, s.use, s.labelsEvaluated = x.GRPCMessages, x.GRPCMessages.Generation.Load(), !t.chainMetrics.Dynamic()
+	sh := &t.shards[s.shard]
+	sh.mu.Lock()
+	if s.next = sh.firstStream; s.next != nil {
+		s.next.prev = s
+	}
+	sh.firstStream = s
+	sh.mu.Unlock()
+	t.startTimer()
+	return s
+}
+
+// requestObserver and responseObserver are the [filter.BodyFilter]
+// implementations for the two directions of a stream. They leave the body
+// unchanged.
+type (
+	requestObserver  grpcStream
+	responseObserver grpcStream
+)
+
+// Data records the stream's source and destination when the first chunk of the
+// request is sent upstream. It is called on the request's goroutine or on the
+// goroutine that forwards the request body.
+func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if s.forwarded.Load() {
+		return p, nil
+	}
+	r := s.x.Record
+	sh := &s.tracker.shards[s.shard]
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	w := &s.labelRecord
+	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
+	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
+	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.x.Request.Authority
+	s.forwarded.Store(true)
+	return p, nil
+}
+
+// Data evaluates the label expressions at the first chunk of the response, in
+// case the response lasts long. They are evaluated only once, so all messages
+// of a stream have the same labels. Only the request's goroutine calls Data,
+// because an expression may read any attribute of the request.
+func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if s.labelsEvaluated {
+		return p, nil
+	}
+	v := s.tracker.chainMetrics.Values(s.x.Record)
+	sh := &s.tracker.shards[s.shard]
+	sh.mu.Lock()
+	s.labelValues, s.labelsEvaluated = v, true
+	sh.mu.Unlock()
+	return p, nil
+}
+
+// untrack reports the messages of s that have not been reported yet, given the
+// final totals, and returns s to the pool.
+func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, responses uint64) {
+	sh := &t.shards[s.shard]
+	sh.mu.Lock()
+	if s.next != nil {
+		s.next.prev = s.prev
+	}
+	if s.prev != nil {
+		s.prev.next = s.next
+	} else {
+		sh.firstStream = s.next
+	}
+	sh.mu.Unlock()
+	if requests > s.reportedRequests || responses > s.reportedResponses {
+		if !s.labelsEvaluated {
+			s.labelValues = t.chainMetrics.Values(r)
+		}
+		t.chainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequests, responses-s.reportedResponses)
+	}
+	s.tracker, s.x, s.prev, s.next, s.messages, s.reportedRequests, s.reportedResponses = nil, nil, nil, nil, nil, 0, 0
+	if s.forwarded.Load() {
+		s.forwarded.Store(false)
+		s.labelRecord = telemetry.Record{}
+	}
+	s.labelValues, s.labelsEvaluated = "", false
+	streamPool.Put(s)
+}
+
+// startTimer starts the reporting timer if it is not running.
+func (t *streamTracker) startTimer() {
+	interval := t.chainMetrics.ReportingInterval()
+	if interval <= 0 || t.timerRunning.Load() || !t.timerRunning.CompareAndSwap(false, true) {
+		return
+	}
+	timer := t.timer.Load()
+	if timer == nil {
+		timer = time.AfterFunc(time.Hour, t.tick)
+		t.timer.Store(timer) // store the timer before it can fire
+	}
+	timer.Reset(interval)
+}
+
+func (t *streamTracker) tick() {
+	if t.reportAll(time.Now()) {
+		t.timer.Load().Reset(t.chainMetrics.ReportingInterval())
+		return
+	}
+	t.timerRunning.Store(false)
+	// A stream that was added in the meantime saw a running timer and did not
+	// start it.
+	for i := range t.shards {
+		t.shards[i].mu.Lock()
+		hasStreams := t.shards[i].firstStream != nil
+		t.shards[i].mu.Unlock()
+		if hasStreams {
+			t.startTimer()
+			return
+		}
+	}
+}
+
+// reportAll reports the new messages of all tracked streams. It returns false
+// if there are no streams.
+func (t *streamTracker) reportAll(now time.Time) (hasStreams bool) {
+	for i := range t.shards {
+		sh := &t.shards[i]
+		sh.mu.Lock()
+		for s := sh.firstStream; s != nil; s = s.next {
+			hasStreams = true
+			t.reportStream(s, now)
+		}
+		sh.mu.Unlock()
+	}
+	return hasStreams
+}
+
+func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
+	requests, responses := s.messages.Requests.Load(), s.messages.Responses.Load()
+	switch {
+	case s.messages.Generation.Load() != s.use: // finished; untrack will report the rest
+		return
+	case !s.forwarded.Load() || !s.labelsEvaluated:
+		return
+	case requests == s.reportedRequests && responses == s.reportedResponses:
+		return
+	}
+	s.labelRecord.Duration = telemetry.MillisOf(now.Sub(s.labelRecord.Start))
+	t.chainMetrics.ObserveMessages(&s.labelRecord, s.labelValues, requests-s.reportedRequests, responses-s.reportedResponses)
+	s.reportedRequests, s.reportedResponses = requests, responses
+}

@@ -1,0 +1,426 @@
+package wasm
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A streamContext is the state of one request in a plugin, which the ABI calls
+// a stream context. It stays in one instance, and its fields are guarded by
+// that instance's lock.
+type streamContext struct {
+	f        *httpFilter
+	x        *filter.Exchange
+	instance *instance
+	id       uint32
+	// messages holds the state of the request and of the response, indexed by
+	// direction.
+	messages [2]messageState
+	// ownsExchange is true while the request's own goroutine is running in the
+	// instance or waiting for the plugin. The exchange x may be used only then.
+	ownsExchange bool
+	// recordSnapshot is a copy of the telemetry record from when the last
+	// headers were forwarded. Body callbacks use it, because they may run on
+	// another goroutine.
+	recordSnapshot *telemetry.Record
+	// logging is true once the request has ended. The plugin can then read the
+	// request and response headers, but cannot change anything.
+	inLogPhase    bool
+	properties    map[string]string // set by proxy_set_property
+	propertyBytes int               // see maxPropertyBytes
+	// addedBytes is the size of the headers and local replies that the plugin
+	// has added. memory reserves these bytes, and is nil until it is needed.
+	addedBytes int
+	memory     *filter.Reservation
+	// bodyBytes is the size of the bodies that the plugin has seen.
+	bodyBytes int
+	reply     *filter.Reply
+	// closeRequested is true if the plugin has called proxy_close_stream.
+	// finished is true once the request has ended.
+	closeRequested, finished bool
+	// bypassed is true if the plugin has failed and its failure policy lets the
+	// request continue without it. It is atomic because bodies read it without
+	// the instance's lock.
+	bypassed atomic.Bool
+	// finishCalled is like finished, but is used only by the request's own
+	// goroutine, without the lock.
+	finishCalled bool
+}
+
+// A messageState is the state of the request or of the response in a stream
+// context.
+type messageState struct {
+	head               *message.Head       // nil unless the plugin is processing it
+	trailers           *header.Fields      // nil unless the plugin is processing them
+	pluginBody         *pluginBody         // nil until the body is taken
+	body               *[]byte             // the current chunk and any paused bytes
+	memory             *filter.Reservation // reserves body
+	lastCallbackStatus uint32              // result of the last callback
+	resumed            bool                // the plugin has resumed the message
+	wake               chan struct{}       // signaled by wakeUp
+}
+
+const (
+	dirRequest = iota
+	dirResponse
+)
+
+var errInstanceTerminated = errors.New("the plugin instance terminated and lost the request's state")
+
+// createContext creates the request's context in the instance in. The caller
+// must hold the instance's lock.
+func (s *streamContext) createContext(in *instance) error {
+	in.lastContextID++
+	s.instance, s.id = in, in.lastContextID
+	in.streams[s.id] = s
+	_, err := in.invoke(s, onContextCreate, uint64(s.id), rootContextID)
+	return err
+}
+
+// lockOrMigrate locks the request's instance and returns s. If that instance is
+// broken, it returns a new stream context in another instance, which it has
+// locked. The new context sees a copy of the request headers, and anything that
+// the plugin does with them is discarded. Bodies that already use s keep using
+// it.
+func (s *streamContext) lockOrMigrate() (*streamContext, error) {
+	if s.instance.lockIfHealthy() {
+		s.ownsExchange = true
+		return s, nil
+	}
+	in, err := s.f.plugin.acquireInstance()
+	if err != nil {
+		return s, err
+	}
+	migrated := &streamContext{f: s.f, x: s.x, ownsExchange: true}
+	if err = migrated.createContext(in); err == nil && s.x.Request != nil {
+		head := &message.Head{}
+		head.CopyFrom(s.x.Request)
+		migrated.messages[dirRequest].head = head
+		_, err = in.invoke(migrated, onRequestHeaders, uint64(migrated.id), countHeaders(head), 1)
+		migrated.messages[dirRequest], migrated.reply, migrated.closeRequested = messageState{}, nil, false
+	}
+	if err != nil {
+		in.unlock()
+		return s, err
+	}
+	s.x.SetLocal(s.f, migrated)
+	s.x.OnEnd(migrated.end)
+	return migrated, nil
+}
+
+// countHeaders returns the number of headers in h as it is reported to plugins,
+// including pseudo-headers.
+func countHeaders(h *message.Head) (n uint64) {
+	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.Connection} {
+		if p != "" {
+			n++
+		}
+	}
+	if h.Status != 0 {
+		n++
+	}
+	return n + uint64(h.Fields.Len()) // never negative
+}
+
+// invokeCallback calls the plugin's headers, body or trailers callback e for
+// one direction. size is the number of headers or bytes, and last marks the end
+// of the message. It reports whether the plugin has paused the message without
+// sending a local reply.
+func (s *streamContext) invokeCallback(
+	direction int, e pluginCallback, size uint64, last bool,
+) (paused bool, err error) {
+	end := uint64(0)
+	if last {
+		end = 1
+	}
+	result, err := s.instance.invoke(s, e, uint64(s.id), size, end)
+	s.messages[direction].lastCallbackStatus = result
+	return result != 0 && s.reply == nil && !s.messages[direction].resumed, err
+}
+
+// processHeaders passes the headers h to the plugin. If the plugin pauses the
+// message, it waits until the plugin resumes or ends it.
+func (s *streamContext) processHeaders(direction int, h *message.Head) error {
+	d := &s.messages[direction]
+	d.head, d.resumed = h, false
+	paused, err := s.invokeCallback(direction, messageCallbacks[direction].head, countHeaders(h), !s.x.HasBody())
+	switch {
+	case !paused:
+	case d.lastCallbackStatus == statusStopIteration && s.f.plugin.allowStopIteration && s.x.HasBody() &&
+		s.x.Request.Upgrade == "":
+		err = s.readWhilePaused(direction)
+	default:
+		err = s.waitForResume(direction, func(woken <-chan struct{}) error { return callout.WaitUnlessAborted(s.x, woken) })
+	}
+	d.head, d.resumed = nil, false
+	return err
+}
+
+// statusStopIteration is the result of a headers callback that pauses only the
+// headers, if allow_on_headers_stop_iteration is set.
+const statusStopIteration = 1
+
+// takeBody detaches the body of the current message, if that has not happened
+// yet, and returns the pluginBody that streams it through the plugin.
+func (s *streamContext) takeBody(direction int) *pluginBody {
+	d := &s.messages[direction]
+	if d.pluginBody == nil {
+		if s.memory == nil {
+			// Body callbacks cannot touch the exchange.
+			s.memory = s.x.NewReservation()
+		}
+		d.pluginBody = newPluginBody(s, direction, s.x.TakeBody())
+	}
+	return d.pluginBody
+}
+
+// readWhilePaused passes the body to the plugin while the headers are paused.
+// It returns when the plugin resumes or ends the message.
+func (s *streamContext) readWhilePaused(direction int) error {
+	b := s.takeBody(direction)
+	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
+	if !s.x.OnAbort(b.Close) {
+		return callout.ErrAborted
+	}
+	defer s.x.OnAbort(nil)
+	s.instance.unlock()
+	for b.holdsHeaders && b.err == nil {
+		b.processNextChunk(message.LargeChunkSize)
+	}
+	s.instance.mu.lock()
+	if reply, ok := errors.AsType[*filter.Reply](b.err); ok {
+		s.reply = reply
+	} else if b.holdsHeaders && direction == dirResponse {
+		// The plugin has not approved the headers, so they must not be sent.
+		s.reply = &filter.Reply{
+			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff,
+			Reason: b.err.Error(),
+		}
+	} else if b.holdsHeaders {
+		return callout.ErrAborted
+	}
+	return nil
+}
+
+// waitForResume unlocks the instance and waits until the plugin resumes the
+// given direction or ends the request. It returns an error if the instance
+// breaks or wait fails. The instance is locked again on return.
+func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
+	d := &s.messages[direction]
+	woken := s.wakeChannel(direction)
+	// A wake-up may be stale or for the other direction.
+	for !d.resumed && !s.closeRequested && s.reply == nil {
+		if s.instance.broken.Load() {
+			return s.instance.terminatedError()
+		}
+		s.instance.unlock()
+		err := wait(woken)
+		s.instance.mu.lock()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// wakeChannel returns the channel that wakeUp signals for the given direction.
+// The caller must hold the instance's lock.
+func (s *streamContext) wakeChannel(direction int) <-chan struct{} {
+	if s.messages[direction].wake == nil {
+		s.messages[direction].wake = make(chan struct{}, 1)
+	}
+	return s.messages[direction].wake
+}
+
+// wakeUp wakes the goroutines that are waiting for the plugin to resume or end
+// the request.
+func (s *streamContext) wakeUp() {
+	for i := range s.messages {
+		select {
+		case s.messages[i].wake <- struct{}{}:
+		default: // no waiter, or already signaled
+		}
+	}
+}
+
+// Request implements [filter.HTTP].
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	s := &streamContext{f: f, x: x, ownsExchange: true}
+	in, err := f.plugin.acquireInstance()
+	if err != nil {
+		return s.filterAction(nil, err)
+	}
+	if err = s.createContext(in); err == nil {
+		x.SetLocal(f, s)
+		x.OnEnd(s.end)
+		err = s.processHeaders(dirRequest, x.Request)
+	}
+	if err != nil {
+		// Skip the plugin for the local reply. To process it, a new instance
+		// would have to see the request that has just made the plugin fail.
+		x.SetLocal(f, nil)
+	}
+	return s.finishHeaders(dirRequest, err)
+}
+
+// finishHeaders unlocks the instance after the plugin has processed the headers
+// or failed with err, and returns the filter's action. If the plugin has body
+// or trailer callbacks, it routes the body through the plugin.
+func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
+	reply, has, e := s.takeReply(), &s.f.plugin.module.hasCallback, messageCallbacks[direction]
+	if err == nil && reply == nil && s.x.HasBody() &&
+		(has[e.body] || has[e.trailers] || s.messages[direction].pluginBody != nil) {
+		s.snapshotRecord()
+		s.x.SetBodySource(s.takeBody(direction))
+	}
+	s.ownsExchange = false
+	s.instance.unlock()
+	return s.filterAction(reply, err)
+}
+
+// filterAction returns the filter's action for the plugin's local reply or its
+// error. Both may be nil.
+func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Action {
+	if errors.Is(err, callout.ErrAborted) {
+		return filter.Abandon
+	}
+	if err != nil {
+		reply = s.failureReply(err)
+	}
+	if reply != nil {
+		return s.x.Reply(*reply)
+	}
+	return filter.Continue
+}
+
+// record returns the request's telemetry record. While the plugin is processing
+// the response, it returns a copy that includes the response headers, because
+// the record gets them only after they have been sent.
+func (s *streamContext) telemetryRecord() *telemetry.Record {
+	h := s.x.Response
+	if h == nil || s.inLogPhase {
+		return s.x.Record
+	}
+	r := *s.x.Record
+	r.ResponseCode, r.ResponseHeaders = h.Status, h
+	return &r
+}
+
+// snapshotRecord stores a copy of the telemetry record for body callbacks.
+func (s *streamContext) snapshotRecord() {
+	copyOf := func(h *message.Head) *message.Head {
+		out := &message.Head{}
+		out.CopyFrom(h)
+		return out
+	}
+	seen := *s.telemetryRecord()
+	seen.RequestHeaders, seen.Metadata, seen.FilterState = copyOf(s.x.Request), nil, nil
+	if s.x.Response != nil {
+		seen.ResponseHeaders = copyOf(s.x.Response)
+	}
+	s.recordSnapshot = &seen
+}
+
+// takeReply returns and clears the local reply that the plugin has sent. It
+// returns a 503 if the plugin has closed the stream without a reply, and nil if
+// the request continues.
+func (s *streamContext) takeReply() (r *filter.Reply) {
+	if r, s.reply = s.reply, nil; r == nil && s.closeRequested {
+		r = newLocalReply(s.f.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
+	}
+	return r
+}
+
+// Response implements [filter.Responder].
+func (f *httpFilter) Response(x *filter.Exchange) {
+	s, _ := x.Local(f).(*streamContext)
+	if s == nil || s.bypassed.Load() {
+		return
+	}
+	s, err := s.lockOrMigrate()
+	if err != nil {
+		s.filterAction(nil, err)
+		return
+	}
+	s.finishHeaders(dirResponse, s.processHeaders(dirResponse, x.Response))
+}
+
+// Finish implements [filter.Finisher]. It calls proxy_on_log and deletes the
+// request's context.
+func (f *httpFilter) Finish(x *filter.Exchange) {
+	s, _ := x.Local(f).(*streamContext)
+	if s == nil {
+		return
+	}
+	x.SetLocal(f, nil)
+	s.finish(true)
+}
+
+// end is the request's OnEnd callback. It deletes the request's context without
+// calling proxy_on_log, unless Finish has already deleted it.
+func (s *streamContext) end() { s.finish(false) }
+
+func (s *streamContext) finish(log bool) {
+	if s.finishCalled {
+		return
+	}
+	s.finishCalled = true
+	if !s.instance.lockIfHealthy() { // the request's state is already lost
+		return
+	}
+	defer s.instance.unlock()
+	s.finished, s.ownsExchange, s.inLogPhase = true, true, true
+	for _, e := range []pluginCallback{onLog, onDone, onDelete} {
+		if e == onLog && !log {
+			continue
+		}
+		if _, err := s.instance.invoke(s, e, uint64(s.id)); err != nil {
+			s.f.plugin.reportError(err)
+			break
+		}
+	}
+	s.ownsExchange = false
+	delete(s.instance.streams, s.id)
+}
+
+// failureReply reports the plugin's failure err and returns the local reply for
+// the request. It returns nil if the failure policy lets the request continue
+// without the plugin.
+func (s *streamContext) failureReply(err error) *filter.Reply {
+	f := s.f
+	f.plugin.reportError(err)
+	if f.failOpen && !isLimitError(err) {
+		s.bypassed.Store(true)
+		return nil
+	}
+	return &filter.Reply{
+		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
+		Cause:  failures.FilterFailed,
+		Reason: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
+	}
+}
+
+// newLocalReply returns a local reply that the plugin p sends instead of an
+// upstream response. grpc is used as the gRPC status if it is a valid code.
+func newLocalReply(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
+	r := &filter.Reply{
+		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,
+		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
+	}
+	if r.Details == "" {
+		r.Details = "wasm_local_response"
+	}
+	if grpc <= 16 {
+		r.GRPCStatus = telemetry.GRPC(grpc)
+	}
+	return r
+}

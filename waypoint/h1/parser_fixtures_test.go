@@ -1,0 +1,275 @@
+package h1
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+var updateGolden = flag.Bool("update", false, "rewrite the expectations in testdata")
+
+// TestParserFixtures runs the cases in testdata/*.txt. A case consists of a
+// title ("## ..."), a description, options ("with ..."), the input, "----" and
+// the expected result. In the input, "> ..." is a line with CRLF and ">> ..."
+// is a line without it. Both may contain Go escapes.
+//
+// Each input is sent over a real socket, and must give the same result whether
+// it is read all at once or byte by byte.
+func TestParserFixtures(t *testing.T) {
+	files, err := filepath.Glob("testdata/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("no fixtures", err)
+	}
+	for _, file := range files {
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runFixtureFile(t, file) })
+	}
+}
+
+func runFixtureFile(t *testing.T, file string) {
+	raw, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	read := readRequests
+	if strings.Contains(file, "response") {
+		read = readResponse
+	}
+	parts := strings.Split(string(raw), "\n## ")
+	for i, part := range parts[1:] {
+		title, _, _ := strings.Cut(part, "\n")
+		body, want, _ := strings.Cut(part, "\n----\n")
+		in, with := fixtureInput(t, body)
+		got := read(t, in, with, 0)
+		if slow := read(t, in, with, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
+			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
+		}
+		if apart := read(t, in, incrementalReadOption+with, 1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
+			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
+				title, apart, got)
+		}
+		parts[i+1] = body + "\n----\n" + got
+		if want = strings.TrimRight(want, "\n"); !*updateGolden && want != strings.TrimRight(got, "\n") {
+			t.Errorf("%s: got\n%s\nwant\n%s", title, got, want)
+		}
+	}
+	if *updateGolden {
+		if err = os.WriteFile(file, []byte(strings.Join(parts, "\n## ")), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// stripRejectionReasons removes the reason from each rejection in out, because
+// reading byte by byte may detect a different error first.
+func stripRejectionReasons(out string) string {
+	lines := strings.Split(out, "\n")
+	for i, l := range lines {
+		if strings.HasPrefix(l, "refused ") {
+			lines[i] = "refused"
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func fixtureInput(t testing.TB, body string) (in []byte, with string) {
+	for l := range strings.SplitSeq(body, "\n") {
+		if w, ok := strings.CutPrefix(l, "with "); ok {
+			with = w
+			continue
+		}
+		l, ok := strings.CutPrefix(l, ">")
+		if !ok {
+			continue
+		}
+		l, part := strings.CutPrefix(l, ">")
+		s, err := strconv.Unquote(`"` + strings.ReplaceAll(strings.TrimPrefix(l, " "), `"`, `\"`) + `"`)
+		if err != nil {
+			t.Fatalf("%q: %v", l, err)
+		}
+		if in = append(in, s...); !part {
+			in = append(in, "\r\n"...)
+		}
+	}
+	return in, with
+}
+
+func fixtureOptions(with string) (o Options) {
+	o.AcceptHTTP10 = strings.Contains(with, "http10")
+	return o
+}
+
+// incrementalOption is the fixture option that makes readRequests use
+// awaitHeaders.
+const incrementalReadOption = "gathered "
+
+// awaitHeaders waits for request headers with HeadersReady and ReadMore, as a
+// server with thousands of connections does.
+func awaitHeaders(c *ServerConn) {
+	for !c.HeadersReady() && c.ReadMoreHeaders() { //nolint:revive // the condition does all the work
+	}
+}
+
+// readRequests serves the requests in the input, responds to each with 200, and
+// returns a description of the parsed requests.
+func readRequests(t *testing.T, in []byte, with string, step int) string {
+	local, peer := newTCPPair(t)
+	local.maxReadBytes = step
+	go func() {
+		_, _ = peer.Write(in)
+		_ = peer.CloseWrite()
+		_, _ = io.Copy(io.Discard, peer)
+	}()
+	c := newServerConn(local, fixtureOptions(with))
+	defer c.Close()
+	var out strings.Builder
+	for {
+		if strings.Contains(with, incrementalReadOption) {
+			awaitHeaders(c)
+		}
+		s, err := c.Next()
+		if err != nil {
+			fmt.Fprintf(&out, "then %v\n", err)
+			return out.String()
+		}
+		var h message.Head
+		end, err := s.ReadHead(&h)
+		if err != nil {
+			describeError(&out, err)
+		} else {
+			fmt.Fprintf(&out, "%s %s for %s", h.Method, h.Path, h.Authority)
+			if h.Scheme != "" {
+				out.WriteString(" scheme " + h.Scheme)
+			}
+			if h.Upgrade != "" {
+				out.WriteString(" upgrade to " + h.Upgrade)
+			}
+			describeMessage(&out, s, &h, end)
+		}
+		response := message.Head{Status: 200}
+		if err = s.WriteHead(&response, true); err != nil {
+			fmt.Fprintf(&out, "answer: %v\n", err)
+		}
+		if !c.Finish() {
+			out.WriteString("closed\n")
+			return out.String()
+		}
+	}
+}
+
+// readResponse sends a request, receives the input as its response, and returns
+// a description of the parsed response.
+func readResponse(t *testing.T, in []byte, with string, step int) string {
+	local, peer := newTCPPair(t)
+	local.maxReadBytes = step
+	c := NewClientConn(local, fixtureOptions(with))
+	defer func() { _ = local.Close() }()
+	s := c.Stream()
+	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
+	if m := strings.Fields(strings.TrimPrefix(with, incrementalReadOption)); len(m) > 0 && m[0] == strings.ToUpper(m[0]) {
+		req.Method = m[0]
+	}
+	if _, p, ok := strings.Cut(with, "upgrade "); ok {
+		req.Upgrade = p
+	}
+	if err := s.WriteHead(&req, req.Method != "CONNECT" && req.Upgrade == ""); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := peer.Read(make([]byte, 1000)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := peer.Write(in); err != nil {
+		t.Fatal(err)
+	}
+	_ = peer.CloseWrite()
+	var out strings.Builder
+	for {
+		var h message.Head
+		end, err := s.ReadHead(&h)
+		if err != nil {
+			describeError(&out, err)
+			break
+		}
+		fmt.Fprintf(&out, "%d", h.Status)
+		if h.Upgrade != "" {
+			out.WriteString(" upgrade to " + h.Upgrade)
+		}
+		if h.IsInformational() {
+			describeFields(&out, &h)
+			continue
+		}
+		describeMessage(&out, s, &h, end)
+		break
+	}
+	cs := s.(*ClientConn)
+	again := cs.keepAlive && cs.isComplete() && cs.in.buf == nil
+	if again {
+		n, err := local.TCPConn.Read(make([]byte, 1)) // like Readable, but ignoring EOF
+		again = n == 0 && err == io.EOF
+	}
+	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.in.done.Load(), again)
+	return out.String()
+}
+
+func describeFields(out *strings.Builder, h *message.Head) {
+	out.WriteString("\n")
+	for _, f := range h.Fields.All() {
+		fmt.Fprintf(out, "  %s: %q\n", f.Name, f.Value)
+	}
+}
+
+func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, end bool) {
+	if end {
+		out.WriteString(" end")
+	}
+	describeFields(out, h)
+	if end {
+		return
+	}
+	body, err := io.ReadAll(newBufferedCheckReader(s))
+	fmt.Fprintf(out, "  body %q\n", body)
+	if err != nil {
+		describeError(out, err)
+	}
+	if tr := s.Trailer(); tr != nil {
+		for _, f := range tr.All() {
+			fmt.Fprintf(out, "  trailer %s: %q\n", f.Name, f.Value)
+		}
+	}
+}
+
+func describeError(out *strings.Builder, err error) {
+	var r *message.ResetError
+	if m := message.AsMalformed(err); m != nil {
+		fmt.Fprintf(out, "refused %d %s: %s\n", m.Status, m.Details, m.Reason)
+	} else if errors.As(err, &r) {
+		fmt.Fprintf(out, "lost: %v\n", r.Cause)
+	} else {
+		fmt.Fprintf(out, "%v\n", err)
+	}
+}
+
+type bufferedCheckReader struct{ message.Stream }
+
+// Read returns an error if the stream's Buffered result does not match the data
+// that it reads.
+func (r bufferedCheckReader) Read(p []byte) (int, error) {
+	want, complete := r.Buffered()
+	n, err := r.Stream.Read(p)
+	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
+		return n, fmt.Errorf("Buffered said %d, Read gave %d of %d", want, n, len(p))
+	}
+	if complete && want == 0 && err == nil {
+		return n, errors.New("Buffered said complete")
+	}
+	return n, err
+}
+
+func newBufferedCheckReader(s message.Stream) io.Reader { return bufferedCheckReader{s} }

@@ -1,0 +1,199 @@
+package h1
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// startCall runs the call in a "!" line on a new goroutine, and does not wait
+// for it to return.
+func (sc *scriptRunner) startCall(line string) {
+	verb, arg, _ := strings.Cut(line, " ")
+	if verb == "wait" {
+		d, err := time.ParseDuration(arg)
+		if err != nil {
+			sc.t.Fatal(err)
+		}
+		time.Sleep(d)
+		return
+	}
+	var returned, waited atomic.Bool
+	go func() {
+		result := sc.runStreamCall(verb, arg)
+		if returned.Store(true); result != "ok" || waited.Load() {
+			sc.recordOutput("= %s: %v", verb, result)
+		}
+	}()
+	if synctest.Wait(); !returned.Load() {
+		sc.recordOutput("= %s waits", verb)
+		waited.Store(true)
+	}
+}
+
+func (sc *scriptRunner) stream() message.Stream {
+	if sc.server != nil {
+		return &sc.server.currentStream
+	}
+	return sc.client
+}
+
+func (sc *scriptRunner) runStreamCall(verb, arg string) any {
+	s := sc.stream()
+	switch verb {
+	case "head":
+		return sc.readHead()
+	case "read":
+		p := make([]byte, sc.parseInt(arg))
+		n, err := s.Read(p)
+		if n == 0 && err != nil {
+			return formatError(err)
+		}
+		return strings.TrimSuffix(formatBytes(p[:n])+", "+formatError(err), ", ok")
+	case "read-block":
+		b, err := sc.commonStream.ReadBlock(int64(sc.parseInt(arg)))
+		if b == nil {
+			return "none, " + formatError(err)
+		}
+		defer b.Free()
+		return formatBytes(b.Bytes())
+	case "buffered":
+		n, complete := s.Buffered()
+		return fmt.Sprintf("%d, complete %v", n, complete)
+	case "send":
+		return formatError(s.WriteHead(sc.parseHead(strings.Fields(arg))))
+	case "write":
+		p := sc.parseBytes(arg)
+		n, err := s.Write(p)
+		if (err == nil && n != len(p)) || (err != nil && n != 0) {
+			return fmt.Sprint(n, " bytes, ", formatError(err))
+		}
+		return formatError(err)
+	case "write-block":
+		return formatError(sc.commonStream.WriteBlock(sc.newBlock(sc.parseBytes(arg))))
+	case "flush":
+		return formatError(s.Flush())
+	case "end":
+		return formatError(s.CloseWrite(nil))
+	case "version":
+		return s.Version()
+	case "stop-reading":
+		return sc.commonStream.StopReading()
+	case "reset":
+		s.Reset(message.Cancel)
+	case "watch":
+		s.OnReset(func(e *message.ResetError) { sc.recordOutput("= told: %v", e) })
+	case "unwatch":
+		s.OnReset(nil)
+	default:
+		if sc.server != nil {
+			return sc.callServer(verb)
+		}
+		return sc.callClient(verb, arg)
+	}
+	return "ok"
+}
+
+func (sc *scriptRunner) callServer(verb string) any {
+	c := sc.server
+	switch verb {
+	case "next":
+		_, err := c.Next()
+		return formatError(err)
+	case "request": // Next followed by ReadHead
+		if _, err := c.Next(); err != nil {
+			return formatError(err)
+		}
+		return sc.readHead()
+	case "finish":
+		return map[bool]string{true: "kept", false: "over"}[c.Finish()]
+	case "ready":
+		return fmt.Sprintf("%v, begun %v", c.HeadersReady(), c.HasPartialHeaders())
+	case "gather":
+		return c.ReadMoreHeaders()
+	case "drain":
+		c.CloseAfter()
+	case "close-after":
+		c.currentStream.CloseAfter()
+	case "hang-up":
+		c.currentStream.HangUp()
+	case "turn-away":
+		c.currentStream.TurnAway()
+	case "take-over": // reuse the ServerConn for a new connection
+		c.Close()
+		c.Reset(nil, Options{}) // as when it is pooled
+		sc.conn = newScriptConn(sc)
+		c.Reset(sc.conn, Options{})
+	default:
+		sc.t.Error("unknown call ", verb)
+	}
+	return "ok"
+}
+
+func (sc *scriptRunner) callClient(verb, arg string) any {
+	c := sc.client
+	switch verb {
+	case "request": // start an exchange and send its headers
+		c.Stream()
+		return sc.runStreamCall("send", arg)
+	case "state":
+		return fmt.Sprintf("complete %v, reusable %v", c.ExchangeComplete(), c.Reusable())
+	case "end-exchange":
+		c.EndExchange()
+	default:
+		sc.t.Error("unknown call ", verb)
+	}
+	return "ok"
+}
+
+func (sc *scriptRunner) readHead() string {
+	h := message.Head{Scheme: "stale", Fields: parseFields("stale: 1")}
+	end, err := sc.stream().ReadHead(&h)
+	words := []string{cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Path, h.Upgrade, h.Connection}
+	for _, f := range h.Fields.All() {
+		words = append(words, f.Name+"="+f.Value)
+	}
+	if err != nil {
+		words = []string{h.Method, formatError(err)}
+	}
+	if end {
+		words = append(words, "end")
+	}
+	return strings.Trim(formatBytes([]byte(strings.Join(strings.Fields(strings.Join(words, " ")), " "))), `"`)
+}
+
+// parseHead builds headers from words: a method or a status, followed by
+// NAME=VALUE pairs and an optional "end".
+func (sc *scriptRunner) parseHead(words []string) (h *message.Head, end bool) {
+	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
+	if status, err := strconv.Atoi(words[0]); err == nil {
+		h = &message.Head{Status: status}
+	}
+	for _, w := range words[1:] {
+		switch name, value, _ := strings.Cut(w, "="); name {
+		case "end":
+			end = true
+		case ":protocol":
+			h.Upgrade = string(sc.parseBytes(value))
+		default:
+			h.Fields.Append(name, string(sc.parseBytes(value)))
+		}
+	}
+	return h, end
+}
+
+func formatError(err error) string {
+	if m := message.AsMalformed(err); m != nil {
+		return fmt.Sprintf("refused %d: %s", m.Status, m.Reason)
+	}
+	if err == nil {
+		return "ok"
+	}
+	return strings.TrimPrefix(err.Error(), "h1: ")
+}

@@ -1,0 +1,259 @@
+package h1
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
+// in-memory connection with a simulated clock that advances only when a line
+// requests it. After each line the test waits until all goroutines are blocked.
+// The script therefore shows exactly which bytes are written, which calls
+// block, and when the connection ends.
+//
+//	# title
+//	server …, client …  the side under test, and its options (newScene)
+//	> …                 input: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
+//	* …                 another action of the peer (sceneConn.runPeerAction)
+//	! …                 a call (scene.call)
+//	  < …               one write by the side under test, or how it ends the connection
+//	  = …               a call's result; omitted for an immediate success without a value
+//	  ~ …               the memory that is held, if it has changed
+//
+// The -update flag rewrites the indented lines.
+func TestScenes(t *testing.T) {
+	files, err := filepath.Glob("testdata/scenes/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("no scenes", err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parts := strings.Split(string(text), "\n# ")
+		for i, want := range parts[1:] {
+			title, _, _ := strings.Cut(want, "\n")
+			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScript(t, want) })
+				if got := parts[i+1]; got != want && !*updateGolden {
+					t.Errorf("got\n%s\nwant\n%s", got, want)
+				}
+			})
+		}
+		if *updateGolden {
+			if err := os.WriteFile(file, []byte(strings.Join(parts, "\n# ")), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// runScene runs one scene, and returns its text with the actual result lines.
+func runScript(t *testing.T, text string) string {
+	var out []string
+	var sc *scriptRunner
+	for i, line := range strings.Split(text, "\n") {
+		if strings.HasPrefix(line, "  ") {
+			continue
+		}
+		if out = append(out, line); i == 0 {
+			continue
+		}
+		switch first, rest, _ := strings.Cut(line, " "); first {
+		case "server", "client":
+			if sc != nil {
+				sc.closeAndCheckLeaks()
+			}
+			sc = newScriptRunner(t, first, strings.Fields(rest))
+		case ">":
+			sc.conn.update(func(c *scriptConn) { c.in = append(c.in, sc.parseBytes(rest)...) })
+		case "*":
+			sc.conn.runPeerAction(rest)
+		case "!":
+			sc.startCall(rest)
+		default:
+			continue // a description line
+		}
+		out = append(out, sc.takeOutput()...)
+	}
+	sc.closeAndCheckLeaks()
+	return strings.Join(out, "\n")
+}
+
+type scriptRunner struct {
+	t              *testing.T
+	conn           *scriptConn
+	server         *ServerConn // either server or client is set
+	client         *ClientConn
+	commonStream   *stream
+	budget         fakeBudget
+	budgetSize     int64 // initial size of budget
+	lastMemoryLine string
+
+	mu            sync.Mutex
+	lineStart     time.Time // when the current line started
+	output        []string
+	unfreedBlocks int
+}
+
+func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner {
+	sc := &scriptRunner{t: t, lineStart: time.Now(), budgetSize: 1 << 20, lastMemoryLine: "nothing"}
+	sc.conn = newScriptConn(sc)
+	var conn message.Conn = sc.conn
+	o := Options{Budget: &sc.budget}
+	for _, option := range options {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "tunnel":
+			conn = scriptTunnel{sc.conn}
+		case "http10":
+			o.AcceptHTTP10 = true
+		case "prefix":
+			o.Prefix = sc.parseBytes(value)
+		case "head":
+			o.MaxHeaderBytes = sc.parseInt(value)
+		case "fields":
+			o.MaxHeaderCount = sc.parseInt(value)
+		case "room":
+			sc.budgetSize = int64(sc.parseInt(value))
+		default:
+			t.Fatal("unknown option ", option)
+		}
+	}
+	if sc.budget.available = sc.budgetSize; role == "server" {
+		sc.server = newServerConn(conn, o)
+		sc.commonStream = &sc.server.currentStream.stream
+	} else {
+		sc.client = NewClientConn(conn, o)
+		sc.commonStream = &sc.client.stream
+	}
+	return sc
+}
+
+func (sc *scriptRunner) parseInt(word string) int {
+	n, err := strconv.Atoi(word)
+	if err != nil {
+		sc.t.Error(err)
+	}
+	return n
+}
+
+var repeatSyntaxRegexp = regexp.MustCompile(`\{[^{}]+\*\d+\}`)
+
+func (sc *scriptRunner) parseBytes(text string) []byte {
+	plain := func(s string) string {
+		s, err := strconv.Unquote(`"` + strings.ReplaceAll(s, "|", `\r\n`) + `"`)
+		if err != nil {
+			sc.t.Error(err)
+		}
+		return s
+	}
+	var b []byte
+	from := 0
+	for _, at := range repeatSyntaxRegexp.FindAllStringIndex(text, -1) {
+		item, times, _ := strings.Cut(text[at[0]+1:at[1]-1], "*")
+		b = append(append(b, plain(text[from:at[0]])...), strings.Repeat(plain(item), sc.parseInt(times))...)
+		from = at[1]
+	}
+	return append(b, plain(text[from:])...)
+}
+
+// formatBytes is the inverse of scene.parseBytes.
+func formatBytes(p []byte) string {
+	var b strings.Builder
+	for len(p) > 0 {
+		n := 1
+		for n < len(p) && p[n] == p[0] {
+			n++
+		}
+		if n > 20 {
+			fmt.Fprintf(&b, "{%c*%d}", p[0], n)
+		} else {
+			b.Write(p[:n])
+		}
+		p = p[n:]
+	}
+	return strings.ReplaceAll(strconv.Quote(b.String()), `\r\n`, "|")
+}
+
+func (sc *scriptRunner) recordOutput(format string, args ...any) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	line := "  " + fmt.Sprintf(format, args...)
+	if after := time.Since(sc.lineStart); after > 0 {
+		line += fmt.Sprintf(" (after %v)", after)
+	}
+	sc.output = append(sc.output, line)
+}
+
+// takeOutput waits until all goroutines are blocked, and returns the result
+// lines of the current script line.
+func (sc *scriptRunner) takeOutput() []string {
+	synctest.Wait()
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	lines := sc.output
+	sc.output, sc.lineStart = nil, time.Now()
+	slices.SortStableFunc(lines, func(a, b string) int { // concurrent calls return in any order
+		if a[2] == '=' && b[2] == '=' {
+			return cmp.Compare(a, b)
+		}
+		return cmp.Compare(a[2], b[2])
+	})
+	var held []string
+	if sc.unfreedBlocks != 0 {
+		held = append(held, fmt.Sprint(sc.unfreedBlocks, " blocks"))
+	}
+	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
+		held = append(held, "room")
+		// The amount depends on the size of the buffer that the pool returned.
+		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
+			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
+			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
+		}
+	}
+	for item, b := range map[string]*buffer{
+		"read buffer": sc.commonStream.in.buf, "write buffer": sc.commonStream.out.buf,
+	} {
+		if b != nil {
+			held = append(held, item)
+		}
+	}
+	slices.Sort(held)
+	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastMemoryLine {
+		sc.lastMemoryLine = memory
+		lines = append(lines, "  ~ "+memory)
+	}
+	return lines
+}
+
+// finish closes the connection and checks that no memory, block or callback has
+// leaked.
+func (sc *scriptRunner) closeAndCheckLeaks() {
+	sc.conn.closeWith("closed")
+	synctest.Wait()
+	if sc.server != nil {
+		sc.server.Close()
+		if sc.takeOutput(); sc.lastMemoryLine != "nothing" || sc.conn.onReset != nil {
+			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryLine,
+				sc.conn.onReset != nil)
+		}
+		return
+	}
+	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBlocks != 0 {
+		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available,
+			sc.unfreedBlocks)
+	}
+}

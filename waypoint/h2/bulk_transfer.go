@@ -1,0 +1,209 @@
+package h2
+
+import (
+	"runtime"
+)
+
+// BulkTransport is an optional interface of a transport. It lets a connection
+// transfer large bodies with fewer copies and system calls.
+type BulkTransport interface {
+	// SupportsBulk reports whether the connection should use ReadReady and
+	// WriteBuffers.
+	SupportsBulk() bool
+	// ReadReady is a non-blocking Read. It returns [ErrNotReady] if no data is
+	// available.
+	ReadReady(p []byte) (int, error)
+	// WriteBuffers writes all of bufs in order, with as few system calls as
+	// possible. It returns the number of bytes written.
+	WriteBuffers(bufs [][]byte) (int64, error)
+}
+
+// ErrNotReady is returned by [BulkTransport.ReadReady] when no data is
+// available. It is a temporary net.Error, so crypto/tls can continue reading
+// after it receives this error from the underlying connection.
+var ErrNotReady error = notReadyError{}
+
+type notReadyError struct{}
+
+func (notReadyError) Error() string   { return "h2: no data available yet" }
+func (notReadyError) Timeout() bool   { return true }
+func (notReadyError) Temporary() bool { return true }
+
+// minBlockSize is the smallest amount of data, in bytes, that is passed on as a
+// block without copying. Smaller amounts are copied, so that a block's memory
+// is always at least half full.
+const minZeroCopyBytes = defaultMaxFrameSize / 2
+
+// canReadDirect reports whether the reader is inside a large DATA frame whose
+// payload can be read directly into a stream's queue.
+func (c *Conn) canReadDirect() bool {
+	d := &c.reader.currentDataFrame
+	return c.bulkTransport != nil && d.large && d.stream != nil
+}
+
+// readDirectFrames reads the rest of the current DATA frame, and any large DATA
+// frames that follow, from the transport directly into the chunks that their
+// streams will queue. It hands the data to the streams when a read would block
+// or when yieldAfterBytes have accumulated. After an error, the next batch does
+// so.
+//
+// It returns the number of bytes left in head, which are the start of a frame
+// that is not a large DATA frame.
+func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
+	d := &c.reader.currentDataFrame
+	for {
+		for d.inProgress {
+			if err := c.readDirectData(); err != nil {
+				return 0, err
+			}
+		}
+		for n = 0; n < frameHeaderLen; {
+			k, err := c.bulkTransport.ReadReady(head[n:])
+			if err == ErrNotReady { //nolint:errorlint // never wrapped
+				c.finishReadBatch()
+				return n, nil
+			}
+			c.stats.bytesRead.Add(int64(k))
+			if n += k; err != nil {
+				return n, err
+			}
+		}
+		h := parseFrameHeader(head)
+		if h.typ != frameData || h.has(flagPadded) || h.length < minZeroCopyBytes || h.length > int(c.opts.MaxFrameSize) {
+			c.finishReadBatch()
+			return n, nil
+		}
+		if _, err := c.beginDataFrame(h, nil); err != nil {
+			return 0, err
+		}
+		if d.inProgress && d.stream == nil { // the payload will be discarded
+			c.finishReadBatch()
+			return 0, nil
+		}
+	}
+}
+
+// readDirectData reads payload of the current DATA frame into its stream's
+// pending chunk. Only the reader goroutine can see that chunk until
+// publishChunk is called.
+func (c *Conn) readDirectData() error {
+	r := &c.reader
+	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
+	if r.bytesSinceYield+r.queuedBytes+r.pendingChunkBytes >= yieldAfterBytes {
+		c.finishReadBatch()
+	}
+	space := c.directReadBuffer()
+	n, err := c.bulkTransport.ReadReady(space)
+	if err == ErrNotReady { //nolint:errorlint // never wrapped
+		c.finishReadBatch()
+		space = c.directReadBuffer()
+		n, err = c.rw.Read(space)
+	}
+	if n > 0 {
+		c.stats.bytesRead.Add(int64(n))
+		v.pendingChunk.writePos += n
+		r.pendingChunkBytes += int64(n)
+		d.remaining -= n
+		r.markForWake(d.stream)
+		if len(v.pendingChunk.freeSpace()) == 0 {
+			c.enqueuePendingChunk(d.stream)
+		}
+		c.finishDataFrame()
+	}
+	return err
+}
+
+// directReadSpace returns the buffer that receives the next payload bytes of
+// the current DATA frame.
+func (c *Conn) directReadBuffer() []byte {
+	d := &c.reader.currentDataFrame
+	v := &d.stream.recv
+	if v.pendingChunk == nil {
+		v.pendingChunk = newChunk(largeChunkSize)
+	}
+	room := v.pendingChunk.freeSpace()
+	return room[:min(len(room), d.remaining)]
+}
+
+// publishChunk moves the data that was read directly for s into its receive
+// queue.
+func (c *Conn) enqueuePendingChunk(s *Stream) {
+	v := &s.recv
+	b := v.pendingChunk
+	if b == nil {
+		return
+	}
+	v.pendingChunk = nil
+	n := b.len()
+	c.reader.pendingChunkBytes -= int64(n)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch {
+	case n == 0:
+	case v.err != nil || v.readClosed:
+	default:
+		c.reader.queuedBytes += int64(n)
+		if n >= minZeroCopyBytes {
+			v.data.pushChunk(b)
+			return
+		}
+		v.data.push(b.Bytes())
+	}
+	b.free()
+}
+
+// finishBatch ends a batch of frames. It returns connection credit to the peer,
+// and wakes or starts the goroutine of each stream that received something.
+func (c *Conn) finishReadBatch() {
+	r := &c.reader
+	for _, s := range r.streamsToWake {
+		c.enqueuePendingChunk(s)
+	}
+	c.opts.Budget.addQueuedBytes(r.queuedBytes)
+	if r.settingsAcked && r.initialWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
+		c.out.mu.Lock()
+		c.announceInitialWindow()
+		c.out.mu.Unlock()
+	}
+	r.bytesSinceYield += r.queuedBytes
+	r.queuedBytes = 0
+	if r.unreturnedCredit >= int64(c.opts.ConnWindow)/4 {
+		// Return connection credit whether or not the streams are being read,
+		// so that a stalled stream cannot block other streams.
+		c.sendWindowUpdate(0, uint32(r.unreturnedCredit))
+		r.connRecvWindow += r.unreturnedCredit
+		r.unreturnedCredit = 0
+	}
+	for i, s := range r.streamsToWake {
+		r.streamsToWake[i] = nil
+		s.recv.wakePending = false
+		if s.recv.needsHandler || s.recv.parked.Load() {
+			if r.startedGoroutines++; r.startedGoroutines%yieldAfterGoroutineStarts == 0 {
+				runtime.Gosched()
+			}
+		}
+		if s.recv.needsHandler {
+			s.recv.needsHandler = false
+			c.opts.Workers.start(handlerJob{stream: s})
+		} else {
+			s.wakeReader()
+		}
+	}
+	r.streamsToWake = r.streamsToWake[:0]
+	if r.bytesSinceYield >= yieldAfterBytes {
+		r.bytesSinceYield = 0
+		runtime.Gosched()
+	}
+}
+
+// yieldAfterStarts is the number of goroutines that the reader starts before it
+// yields to them. Most of them then finish or block with little memory. Without
+// yielding, thousands of runnable goroutines, as when all clients resume at the
+// same time, would each use 8 KiB of stack.
+const yieldAfterGoroutineStarts = 32
+
+// yieldAfterBytes is the number of body bytes that the reader queues before it
+// yields to the streams. A reader that continues for as long as the transport
+// has data queues more than the CPU cache holds, and every later copy then
+// waits for main memory.
+const yieldAfterBytes = 64 << 10

@@ -1,0 +1,400 @@
+package h2
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// TestCompleteFramesAreHandledBeforeBlocking verifies that the reader handles
+// every complete frame before it blocks. A peer may pause for a long time after
+// any frame, with any record size, and the frame must take effect without
+// another byte arriving.
+//
+// Each connection in the test receives the same frames. The peer pauses every
+// 499 bytes, starting at a different offset for each connection, so that a
+// pause follows every byte. Whenever the reader blocks, the streams and the
+// peer must have observed the effects of all frames so far.
+func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
+	const every = 499
+	step := 1
+	if testing.Short() {
+		step = 23
+	}
+	for _, role := range []string{"server", "client"} {
+		for _, bulk := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, bulk %v", role, bulk), func(t *testing.T) {
+				s := newPeerScript(role == "client", 1<<14, minZeroCopyBytes+10)
+				for first := 0; first < every; first += step {
+					s.play(t, bulk, pauseOffsets(first, len(s.wireBytes), every), 1<<20)
+				}
+				for record := 1; record <= 64; record += step {
+					s.play(t, bulk, pauseOffsets(record*37%every, len(s.wireBytes), every), record)
+				}
+				for _, record := range []int{1000, 4 << 10, 9009, maxTLSRecord} {
+					s.play(t, bulk, pauseOffsets(record%every, len(s.wireBytes), every), record)
+				}
+			})
+			t.Run(fmt.Sprintf("%s, bulk %v, long frames", role, bulk), func(t *testing.T) {
+				for _, size := range []int{1<<14 + 1, 1 << 16, 262_080, 1 << 20} {
+					s := newPeerScript(role == "client", size, size)
+					// Pause at and around each frame's end.
+					for near := -12; near <= 12; near += min(step, 3) {
+						var at []int
+						for _, end := range s.frameEnds {
+							if k := end + near; k > 0 && k < len(s.wireBytes) && (len(at) == 0 || k > at[len(at)-1]) {
+								at = append(at, k)
+							}
+						}
+						s.play(t, bulk, at, maxTLSRecord)
+					}
+				}
+			})
+		}
+	}
+}
+
+const maxTLSRecord = 16 << 10
+
+func pauseOffsets(first, end, every int) (at []int) {
+	for k := first; k < end; k += every {
+		at = append(at, k)
+	}
+	return at
+}
+
+// observedState holds the observable effects of the frames that a connection
+// has received.
+type observedState struct {
+	pingAcks, settingsAcks int // acknowledgments sent to the peer
+	streams                [6]observedStream
+}
+
+type observedStream struct {
+	headerBlockCount, bodyBytes, endStreamCount, trailerCount, resetCount int
+	sentBytes                                                             int // bytes sent with the peer's credit
+}
+
+// reset records a stream reset. It clears the body count, because the data may
+// or may not have been read before the reset.
+func (v *observedStream) reset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
+
+// A peerScript holds the bytes that a peer sends and their expected effects.
+type peerScript struct {
+	testsClient bool // the connection under test is a client
+	wireBytes   []byte
+	frameEnds   []int // offsets in wire
+	events      []scriptEvent
+}
+
+// A scriptEvent is an effect that must be observed once the first offset bytes
+// of the script have arrived. If bytes is positive, that many body bytes
+// follow, and each must be observed as it arrives.
+type scriptEvent struct {
+	offset      int
+	apply       func(*observedState)
+	bytes       int
+	streamIndex int // the stream that receives the body
+}
+
+// streamIDForIndex returns the ID of the client stream with the given
+// zero-based index.
+func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
+
+// newPeerScript returns a script that mixes DATA frames of the sizes long and
+// other with each kind of frame that a peer may send. Both sizes must be large
+// enough to be read directly into blocks.
+func newPeerScript(client bool, long, other int) *peerScript {
+	s := &peerScript{testsClient: client}
+	var b bytes.Buffer
+	fr := http2.NewFramer(&b, nil)
+	head := []byte{0x83, 0x86, 0x84, 0x41, 1, 'a'} // POST http /, authority a
+	if client {
+		head = []byte{0x88, 0x5f, 1, 't'} // 200, content-type t
+	} else {
+		b.WriteString(http2.ClientPreface)
+	}
+	add := func(err error, see func(*observedState)) {
+		if err != nil {
+			panic(err)
+		}
+		s.frameEnds = append(s.frameEnds, b.Len())
+		if see != nil {
+			s.events = append(s.events, scriptEvent{offset: b.Len(), apply: see})
+		}
+	}
+	data := func(index, size, pad int, end bool) {
+		first := b.Len() + frameHeaderLen
+		var padding []byte
+		if pad > 0 {
+			first++
+			padding = make([]byte, pad)
+		}
+		s.events = append(s.events, scriptEvent{offset: first, bytes: size, streamIndex: index})
+		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *observedState) {
+			if end {
+				v.streams[index].endStreamCount++
+			}
+		})
+	}
+	headers := func(index int, end bool) {
+		add(fr.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
+		}),
+			func(v *observedState) {
+				v.streams[index].headerBlockCount++
+				if end {
+					v.streams[index].endStreamCount++
+				}
+			})
+	}
+	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *observedState) { v.pingAcks++ }) }
+	settings := func(list ...http2.Setting) {
+		add(fr.WriteSettings(list...), func(v *observedState) { v.settingsAcks++ })
+	}
+	credit := func(index int, n uint32) {
+		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedState) {
+			v.streams[index].sentBytes += int(n)
+		})
+	}
+
+	settings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
+	add(fr.WriteSettingsAck(), nil)
+	headers(0, false)
+	data(0, 5, 0, false)
+	data(0, long, 0, false)
+	data(0, 0, 0, true) // how ztunnel ends a session
+	ping()
+
+	// Send headers in three frames, WINDOW_UPDATEs next to large frames, and
+	// trailers.
+	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
+	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
+	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedState) { v.streams[1].headerBlockCount++ })
+	credit(1, 100)
+	data(1, other, 0, false)
+	credit(1, 50)
+	data(1, other, 0, false)
+	data(1, other, 200, false)
+	settings()
+	data(1, other, 0, false)
+	add(fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
+	}),
+		func(v *observedState) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
+
+	headers(2, false)
+	data(2, other, 0, false)
+	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel), func(v *observedState) { v.streams[2].reset() })
+
+	headers(3, false)
+	data(3, other, 0, false)
+	ping()
+	data(3, long, 0, true)
+	headers(4, true)
+
+	headers(5, false)
+	data(5, other, 0, false)
+	data(5, 0, 9, true)
+	s.wireBytes = b.Bytes()
+	return s
+}
+
+// expectedAt returns the state that must be observed after the first at bytes
+// of the script have arrived.
+func (s *peerScript) expectedStateAt(at int) (v observedState) {
+	for _, e := range s.events {
+		if e.bytes > 0 {
+			v.streams[e.streamIndex].bodyBytes += min(max(at-e.offset, 0), e.bytes)
+		} else if e.apply != nil && e.offset <= at {
+			e.apply(&v)
+		}
+	}
+	return v
+}
+
+// play runs the script on a new connection. The peer pauses at the offsets in
+// pauses and sends records of the given size.
+func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
+	t.Helper()
+	p := &scriptTransport{peerScript: s, bulk: bulk, pauses: pauses, recordSize: record, done: make(chan struct{})}
+	p.changed.L = &p.mu
+	o := Options{
+		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+	}
+	var c *Conn
+	if s.testsClient {
+		c = NewClient(p, o)
+		for i := range len(observedState{}.streams) {
+			st := openStream(t, c, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
+			go p.consumeStream(st, i)
+		}
+	} else {
+		c = NewServer(p, o, func(st *Stream) { p.consumeStream(st, int(st.id/2)) })
+	}
+	_ = c.Serve() // returns when the script ends
+	close(p.done)
+	if p.failure != "" {
+		t.Fatalf("records of %d bytes: %s", record, p.failure)
+	}
+}
+
+// A scriptTransport feeds a peerScript to a connection and records the observed
+// effects.
+type scriptTransport struct {
+	*peerScript
+	bulk       bool
+	pauses     []int // offsets of the remaining pauses
+	recordSize int
+	offset     int
+	failure    string
+	done       chan struct{}
+
+	mu       sync.Mutex
+	changed  sync.Cond
+	observed observedState
+	out      []byte // an incomplete outgoing frame
+}
+
+func (p *scriptTransport) observe(change func(*observedState)) {
+	p.mu.Lock()
+	change(&p.observed)
+	p.mu.Unlock()
+	p.changed.Broadcast()
+}
+
+// consumeStream reads s to its end and records the events that it observes.
+func (p *scriptTransport) consumeStream(s *Stream, index int) {
+	note := func(change func(*observedStream)) { p.observe(func(v *observedState) { change(&v.streams[index]) }) }
+	defer func() { <-p.done }() // returning early would reset the stream
+	if !p.testsClient && s.WriteHead(okResponse(), false) != nil {
+		return
+	}
+	var h message.Head
+	if _, err := s.ReadHead(&h); err != nil {
+		return // the connection ended first
+	}
+	note(func(v *observedStream) { v.headerBlockCount++ })
+	if index == 1 {
+		go func() { _, _ = s.Write(make([]byte, 1000)) }() // sends only as much as credit allows
+	}
+	for buf := make([]byte, 64<<10); ; {
+		n, err := s.Read(buf)
+		if n > 0 {
+			note(func(v *observedStream) { v.bodyBytes += n })
+		}
+		switch {
+		case err == io.EOF:
+			note(func(v *observedStream) {
+				v.endStreamCount++
+				if s.Trailer() != nil {
+					v.trailerCount++
+				}
+			})
+			return
+		case err != nil:
+			note((*observedStream).reset)
+			return
+		}
+	}
+}
+
+// Read returns the next bytes of the script. At a pause, where a real transport
+// would block, it first verifies the observed state.
+func (p *scriptTransport) Read(b []byte) (int, error) {
+	if p.isPaused() {
+		if !p.waitForExpected() || p.offset == len(p.wireBytes) {
+			return 0, io.EOF
+		}
+		p.pauses = p.pauses[1:]
+	}
+	return p.readNext(b), nil
+}
+
+func (p *scriptTransport) isPaused() bool {
+	return p.offset == len(p.wireBytes) || len(p.pauses) > 0 && p.pauses[0] == p.offset
+}
+
+func (p *scriptTransport) readNext(b []byte) int {
+	end := min(len(p.wireBytes), p.offset/p.recordSize*p.recordSize+p.recordSize)
+	if len(p.pauses) > 0 {
+		end = min(end, p.pauses[0])
+	}
+	n := copy(b, p.wireBytes[p.offset:end])
+	p.offset += n
+	return n
+}
+
+// waitForExpected waits up to five seconds for the observed state to match the
+// expected state, and reports whether it did.
+func (p *scriptTransport) waitForExpected() bool {
+	want := p.expectedStateAt(p.offset)
+	late := time.AfterFunc(5*time.Second, func() {
+		p.observe(func(*observedState) { p.failure = "late" })
+	})
+	defer late.Stop()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.observed != want && p.failure == "" {
+		p.changed.Wait()
+	}
+	if p.failure != "" {
+		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.offset,
+			len(p.wireBytes), p.observed, want)
+		return false
+	}
+	return true
+}
+
+func (p *scriptTransport) SupportsBulk() bool { return p.bulk }
+
+func (p *scriptTransport) ReadReady(b []byte) (int, error) {
+	if p.isPaused() {
+		return 0, ErrNotReady
+	}
+	return p.readNext(b), nil
+}
+
+func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
+	for _, b := range bufs {
+		k, _ := p.Write(b)
+		n += int64(k)
+	}
+	return n, nil
+}
+
+// Write records the frames that the connection sends in response to the script.
+func (p *scriptTransport) Write(b []byte) (int, error) {
+	p.out = append(p.out, b...)
+	p.out = bytes.TrimPrefix(p.out, []byte(http2.ClientPreface))
+	for len(p.out) >= frameHeaderLen {
+		h := parseFrameHeader(p.out)
+		if len(p.out) < frameHeaderLen+h.length {
+			break
+		}
+		p.out = p.out[frameHeaderLen+h.length:]
+		p.observe(func(v *observedState) {
+			switch {
+			case h.typ == framePing && h.has(flagAck):
+				v.pingAcks++
+			case h.typ == frameSettings && h.has(flagAck):
+				v.settingsAcks++
+			case h.typ == frameData:
+				v.streams[h.streamID/2].sentBytes += h.length
+			}
+		})
+	}
+	return len(b), nil
+}
+
+func (p *scriptTransport) Close() error { return nil }
+
+var _ BulkTransport = (*scriptTransport)(nil)

@@ -1,0 +1,324 @@
+package h2
+
+import (
+	"errors"
+	"io"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// maxPendingOutput is the number of bytes that may wait in the output before
+// streams block. The same amount may be in the transport's Write call at that
+// time, so a connection buffers about 256 KiB.
+const maxPendingOutput = 128 << 10
+
+// An output is the sending half of a connection. It holds the frames that wait
+// for the writer goroutine, and the flow-control state that decides which
+// streams may add more.
+type frameWriter struct {
+	mu  sync.Mutex
+	buf *outputBuffer // nil when empty, to save memory
+	// bufGeneration is incremented each time the writer takes buf, so that a
+	// stream can check whether its last frame is still in buf.
+	bufGeneration uint64
+
+	bulk         BulkTransport // nil if the transport cannot write blocks
+	queuedBlocks []queuedBlock // sorted by offset in buf
+	spareBlocks  []queuedBlock // reusable backing array for blocks
+	blockBytes   int           // total size of blocks
+	writeSlices  [][]byte      // scratch space of the writer
+
+	recentBatchSize     int               // in bytes; sizes the next buffer
+	queuedControlFrames int               // control frames in buf
+	connSendWindow      int64             // the connection's send window
+	windowSharing       sendWindowSharing // how streams share the window
+	initialWindow       initialWindowSetting
+	dataWaiters         int // streams waiting on dataCond
+
+	peerInitialWindow   int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
+	peerMaxFrameSize    int
+	peerExtendedConnect bool // the peer accepts extended CONNECT
+
+	enc headerEncoder
+
+	writerSleeping bool      // the writer is waiting on writerCond
+	writerCond     sync.Cond // signals work for the writer
+	dataCond       sync.Cond // signals room in buf and window credit
+	headersCond    sync.Cond // signals room in buf
+	closing        bool      // flush pending output, then stop
+	err            error     // set once writing is impossible
+
+	dataFramesSent atomic.Int64 // sent since the reader last checked
+	bufferFull     atomic.Bool  // buf has reached maxPendingOutput
+}
+
+type outputBuffer struct{ b []byte }
+
+// maxSendDataSize is the size of the largest DATA frame that is sent, even if
+// the peer accepts more. It matches the size of one write when a body is
+// copied.
+const maxSendDataSize = 32 << 10
+
+// outputSizes lists the size classes of output buffers. They fit a few header
+// blocks, the responses of one batch, a busy connection, and the most that a
+// body writer can queue (maxPendingOutput plus one frame). A buffer grows by
+// moving to the next class, so that both buffers can be reused. The pools hold
+// only memory and no state, so all connections share them.
+var (
+	outputBufferSizes = [...]int{4 << 10, 16 << 10, 64 << 10, maxPendingOutput + maxSendDataSize + 4<<10}
+	outputBufferPools [len(outputBufferSizes)]sync.Pool
+)
+
+// newOutputBuffer returns an empty buffer from the smallest size class that
+// fits n bytes, or from the largest class if none does.
+func newOutputBuffer(n int) *outputBuffer {
+	class := sizeClassFor(outputBufferSizes[:], n)
+	if b, ok := outputBufferPools[class].Get().(*outputBuffer); ok {
+		return b
+	}
+	return &outputBuffer{b: make([]byte, 0, outputBufferSizes[class])}
+}
+
+func freeOutputBuffer(b *outputBuffer) {
+	// Oversized buffers are not pooled.
+	if class := slices.Index(outputBufferSizes[:], cap(b.b)); class >= 0 {
+		b.b = b.b[:0]
+		outputBufferPools[class].Put(b)
+	}
+}
+
+func (o *frameWriter) init(bulk BulkTransport) {
+	o.bulk = bulk
+	o.writerCond.L, o.dataCond.L, o.headersCond.L = &o.mu, &o.mu, &o.mu
+	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
+	o.windowSharing.updateThresholds(defaultWindow)
+	o.enc.init(o)
+}
+
+// pendingBuffer returns the buffer to which frames are appended, allocating it
+// if necessary. The caller must hold o.mu.
+func (o *frameWriter) pendingBuffer() *outputBuffer {
+	if o.buf == nil {
+		o.buf = newOutputBuffer(o.recentBatchSize)
+	}
+	return o.buf
+}
+
+// reserve makes room for n more bytes in the pending buffer. The caller must
+// hold o.mu. Small writes may skip reserve, because append grows the buffer if
+// necessary.
+func (o *frameWriter) reserveBufferSpace(n int) {
+	b := o.pendingBuffer()
+	if len(b.b)+n <= cap(b.b) {
+		return
+	}
+	larger := newOutputBuffer(len(b.b) + n)
+	if len(b.b)+n > cap(larger.b) {
+		return // huge header block; let append grow it
+	}
+	larger.b = append(larger.b, b.b...)
+	o.buf = larger
+	freeOutputBuffer(b)
+}
+
+// Write appends p to the pending buffer and never fails. The HPACK encoder
+// writes its output here.
+func (o *frameWriter) Write(p []byte) (int, error) {
+	b := o.pendingBuffer()
+	b.b = append(b.b, p...)
+	return len(p), nil
+}
+
+// hasRoom reports whether the pending output is below maxPendingOutput, so that
+// streams may append frames.
+func (o *frameWriter) hasRoom() bool {
+	return o.buf == nil || len(o.buf.b)+o.blockBytes < maxPendingOutput
+}
+
+// wakeWriter wakes the writer goroutine after frames were appended. The caller
+// must hold o.mu.
+func (o *frameWriter) wakeWriter() {
+	if o.writerSleeping {
+		o.writerSleeping = false
+		o.writerCond.Signal()
+	}
+	if !o.hasRoom() {
+		o.bufferFull.Store(true)
+	}
+}
+
+// waitForRoom blocks a stream until buffer space or connection credit may be
+// available, or the stream's state changes. A stream that is woken and leaves
+// capacity unused must call wakeNextWaiter, so that one event wakes only as
+// many streams as can proceed.
+func (o *frameWriter) waitForRoom() {
+	o.dataWaiters++
+	o.dataCond.Wait()
+	o.dataWaiters--
+}
+
+func (o *frameWriter) wakeNextWaiter() {
+	if o.dataWaiters > 0 && o.connSendWindow > 0 && o.hasRoom() {
+		o.dataCond.Signal()
+	}
+}
+
+// queueControl calls add to append a control frame to the output, without
+// waiting for room. It returns false if limit control frames are already
+// queued.
+func (o *frameWriter) queueControlFrame(limit int, add func(b []byte) []byte) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.queueControlFrameLocked(limit, add)
+}
+
+// queueControlLocked is like queueControl, but the caller must hold o.mu.
+func (o *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []byte) bool {
+	if o.err != nil || o.closing {
+		return true
+	}
+	if o.queuedControlFrames >= limit {
+		return false
+	}
+	o.queuedControlFrames++
+	b := o.pendingBuffer()
+	b.b = add(b.b)
+	o.wakeWriter()
+	return true
+}
+
+var errWriterClosed = errors.New("h2: the connection's output is closed")
+
+// writeLoop is the body of the writer goroutine. It writes pending output to w
+// until the output is closed and flushed, or until a write fails.
+func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for {
+		for o.buf == nil {
+			if o.closing {
+				o.err = errWriterClosed
+				return nil
+			}
+			o.writerSleeping = true
+			o.writerCond.Wait()
+			o.writerSleeping = false
+		}
+		o.mu.Unlock()
+		runtime.Gosched() // let newly woken streams add frames
+		o.mu.Lock()
+
+		buf, blocks := o.buf, o.queuedBlocks
+		o.buf, o.queuedControlFrames = nil, 0
+		o.queuedBlocks, o.blockBytes, o.spareBlocks = o.spareBlocks, 0, nil
+		o.bufGeneration++
+		o.wakeNextWaiter()
+		o.headersCond.Broadcast()
+		o.bufferFull.Store(false)
+		o.mu.Unlock()
+		size := len(buf.b)
+		n, err := o.writeBatch(w, buf.b, blocks)
+		wrote.Add(n)
+		freeOutputBuffer(buf)
+		o.mu.Lock()
+		// Remember the batch size, so that the next buffer starts large enough.
+		// The value decays slowly, because batch sizes vary.
+		o.recentBatchSize = max(size, o.recentBatchSize-o.recentBatchSize/8)
+		o.spareBlocks = blocks[:0]
+		if err != nil {
+			o.err = err
+			o.headersCond.Broadcast() // wake streams that have no ID yet
+			return err
+		}
+	}
+}
+
+// close calls last to append the final frame, and makes the writer stop once it
+// has flushed the pending output.
+func (o *frameWriter) close(last func(b []byte) []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closing || o.err != nil {
+		return
+	}
+	b := o.pendingBuffer()
+	b.b = last(b.b)
+	o.closing = true
+	o.writerCond.Signal()
+	o.dataCond.Broadcast()
+	o.headersCond.Broadcast()
+}
+
+// A queuedBlock is a chunk that is written without being copied into the output
+// buffer. It is sent immediately before the buffer's bytes from offset onward.
+type queuedBlock struct {
+	offset int
+	chunk  *chunk
+}
+
+// queueBlock queues c after the bytes that are currently in the output. The
+// caller must hold o.mu.
+func (o *frameWriter) queueBlock(c *chunk) {
+	o.queuedBlocks = append(o.queuedBlocks, queuedBlock{len(o.pendingBuffer().b), c})
+	o.blockBytes += c.len()
+}
+
+// writeBatch writes b, interleaved with blocks, to the transport and frees the
+// blocks. The caller must not hold o.mu.
+func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (int64, error) {
+	if len(blocks) == 0 {
+		n, err := w.Write(b)
+		return int64(n), err
+	}
+	o.writeSlices = gatherBuffers(o.writeSlices[:0], b, blocks)
+	n, err := o.bulk.WriteBuffers(o.writeSlices)
+	clear(o.writeSlices)
+	for _, p := range blocks {
+		p.chunk.free()
+	}
+	clear(blocks)
+	return n, err
+}
+
+// tlsRecordSize is the maximum payload of a TLS record. A write that is not a
+// multiple of it costs an additional short record.
+const tlsRecordSize = 16 << 10
+
+// gatherBuffers splits a batch into slices for WriteBuffers and appends them to
+// bufs. Where possible, each slice is a whole number of TLS records. To achieve
+// this, a block's headroom receives a copy of the previous block's partial
+// record and of the bytes between the two blocks, which are a frame header and
+// any short frames.
+func gatherBuffers(bufs [][]byte, b []byte, blocks []queuedBlock) [][]byte {
+	from := 0
+	var rest []byte // partial record of the previous block
+	for _, p := range blocks {
+		between := b[from:p.offset]
+		from = p.offset
+		k := p.chunk
+		if before := len(rest) + len(between); before <= k.readPos {
+			copy(k.buf[k.readPos-len(between):], between)
+			copy(k.buf[k.readPos-before:], rest)
+			rest = k.buf[k.readPos-before : k.writePos]
+		} else {
+			if len(rest) > 0 {
+				bufs = append(bufs, rest)
+			}
+			bufs = append(bufs, between)
+			rest = k.buf[k.readPos:k.writePos]
+		}
+		if whole := len(rest) / tlsRecordSize * tlsRecordSize; whole > 0 {
+			bufs = append(bufs, rest[:whole])
+			rest = rest[whole:]
+		}
+	}
+	if len(rest) > 0 {
+		bufs = append(bufs, rest)
+	}
+	if from < len(b) {
+		bufs = append(bufs, b[from:])
+	}
+	return bufs
+}

@@ -1,0 +1,107 @@
+package h2
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// TestHeaderEncodingRoundTrip verifies that package hpack's decoder, which is
+// independent of the index cache, recovers random sequences of headers across
+// table size changes.
+func TestHeaderEncodingRoundTrip(t *testing.T) {
+	for seed := range uint64(50) {
+		r := rand.New(rand.NewPCG(seed, 1)) // test data
+		var o frameWriter
+		o.init(nil)
+		d := hpack.NewDecoder(4096, nil)
+		for i := range 300 {
+			if r.IntN(40) == 0 {
+				// Resize at most once per block. Package hpack's decoder treats
+				// a second size update as one in the middle of the block.
+				o.enc.setTableSize(uint32(r.IntN(300))) // the value is small
+			}
+			h := message.Head{Method: "GET", Path: fmt.Sprint("/", r.IntN(4)), Authority: "a"}
+			if r.IntN(3) == 0 {
+				h.Path += "?q"
+			}
+			want := []hpack.HeaderField{
+				{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: h.Path},
+				{Name: ":authority", Value: "a"},
+			}
+			for range r.IntN(12) {
+				name := []string{
+					"x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "y-other",
+					"content-length", "etag",
+				}[r.IntN(9)]
+				length := []int{0, 1, 2, 30, 126, 127, 128, 300}[r.IntN(8)]
+				if r.IntN(100) == 0 {
+					length = 5000 // more than the table holds
+				}
+				value := strings.Repeat(string(rune('a'+r.IntN(3))), length)
+				h.Fields.Append(name, value)
+				want = append(want, hpack.HeaderField{Name: name, Value: value})
+			}
+			o.enc.writeRequest(&h)
+			got, err := d.DecodeFull(o.buf.b)
+			if err != nil {
+				t.Fatalf("seed %d, head %d: %v", seed, i, err)
+			}
+			o.buf.b = o.buf.b[:0]
+			if len(got) != len(want) {
+				t.Fatalf("seed %d, head %d: %v, want %v", seed, i, got, want)
+			}
+			for k := range got {
+				if got[k].Name != want[k].Name || got[k].Value != want[k].Value {
+					t.Fatalf("seed %d, head %d: %v, want %v", seed, i, got[k], want[k])
+				}
+			}
+		}
+	}
+}
+
+// TestIndexCacheIsUsed verifies that repeated headers are encoded as one index
+// each, and that sensitive headers are marked as never indexed.
+func TestIndexCacheIsUsed(t *testing.T) {
+	var o frameWriter
+	o.init(nil)
+	h := message.Head{Method: "POST", Path: "/hello.World/Hi", Authority: "hello:80"}
+	h.Fields.AppendID(header.UserAgent, "grpc-go/1.80")
+	h.Fields.Append("grpc-encoding", "identity")
+	for range 3 {
+		o.enc.writeRequest(&h)
+		o.buf.b = o.buf.b[:0]
+	}
+	o.enc.writeRequest(&h)
+	if n := len(o.buf.b); n != 6 {
+		t.Errorf("%d bytes for 6 fields that are all in the table: %x", n, o.buf.b)
+	}
+	known := 0
+	for i := range o.enc.cache.slots {
+		if o.enc.cache.slots[i].generation == o.enc.cache.generation {
+			known++
+		}
+	}
+	if known < 4 {
+		t.Errorf("the memo knows %d of 6 fields", known)
+	}
+	h.Fields.AppendID(header.Authorization, "secret")
+	o.buf.b = o.buf.b[:0]
+	o.enc.writeRequest(&h)
+	d := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
+		if f.Sensitive != (f.Name == "authorization") {
+			t.Errorf("%v", f)
+		}
+	})
+	// This decoder has not seen the table entries, but the last header does not
+	// refer to any.
+	if _, err := d.Write(o.buf.b[6:]); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,152 @@
+package h2
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// parkState tracks whether a stream's handler is parked, which means that it
+// has released its goroutine while the stream is idle.
+//
+// A handler that waits for an idle peer holds a goroutine whose stack has grown
+// to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
+// proxy's memory. [Conn.ParkIdle], which is called about once a second,
+// therefore parks handlers that have been waiting since its previous call. When
+// the peer sends data, a new goroutine resumes the handler. Busy streams are
+// not affected.
+type parkState struct {
+	waiting           bool          // blocked in AwaitOrPark
+	waitingAtLastScan bool          // already waiting at the last ParkIdle
+	parkRequested     bool          // set by ParkIdle
+	resume            func()        // non-nil while parked
+	idleTimeout       time.Duration // set by CloseIdle; 0 means none
+	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
+	// found the handler waiting.
+	waitingSince int64
+	// parkCount counts the goroutines that parked, and returnCount those that
+	// have returned from the handler. The last goroutine to return finishes the
+	// stream.
+	parkCount, handlerReturnCount uint32
+}
+
+// A Parkable is a stream handler that can release its goroutine while it waits
+// in AwaitOrPark.
+type Parkable interface {
+	// Park is called on the handler's goroutine just before that goroutine is
+	// released. It frees the resources that an idle tunnel does not need, and
+	// returns the function that later resumes the handler.
+	Park() (resume func())
+}
+
+// AwaitOrPark waits until Read would not block and returns false, unless
+// [Conn.ParkIdle] parks the stream first, in which case it returns true.
+//
+// After it returns true, the caller must return from the stream's handler
+// without using the stream again. The function returned by handler.Park is
+// called in another goroutine when data, the end of the stream or an error
+// arrives. That function replaces the handler, and the same rules apply to it.
+func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
+	r := &t.recv
+	p := &r.park
+	wouldBlock := func() bool { return r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed }
+	r.mu.Lock()
+	p.waiting, p.waitingAtLastScan, p.parkRequested = true, false, false
+	for wouldBlock() && !p.parkRequested {
+		r.readCond.Wait()
+	}
+	p.waiting, parked = false, wouldBlock()
+	r.mu.Unlock()
+	if !parked {
+		return false
+	}
+	resume := handler.Park()
+	r.mu.Lock()
+	p.resume = resume
+	p.parkCount++
+	r.parked.Store(true)
+	readable := !wouldBlock()
+	r.mu.Unlock()
+	if readable { // became readable while Park was running
+		t.unpark()
+	}
+	return true
+}
+
+// CloseIdle sets an idle timeout for AwaitOrPark. A wait that lasts longer than
+// after ends as if the peer had closed the tunnel. Zero means no timeout.
+// ParkIdle enforces the timeout, so it may fire up to one ParkIdle interval
+// late.
+func (t tunnel) CloseIdle(after time.Duration) {
+	t.recv.mu.Lock()
+	defer t.recv.mu.Unlock()
+	t.recv.park.idleTimeout = after
+}
+
+// ParkIdle releases the goroutines of streams that have been waiting in
+// AwaitOrPark since the previous call, and returns their number. It also
+// enforces the idle timeouts set by CloseIdle.
+func (c *Conn) ParkIdle() (parked int) {
+	c.mu.Lock()
+	list := slices.Collect(maps.Values(c.streams))
+	c.mu.Unlock()
+	now := time.Now().UnixNano()
+	for _, s := range list {
+		r := &s.recv
+		r.mu.Lock()
+		p := &r.park
+		if p.waiting && !p.waitingAtLastScan {
+			p.waitingSince = now
+		}
+		idle := (p.waiting || p.resume != nil) && p.idleTimeout > 0 && now-p.waitingSince >= int64(p.idleTimeout) &&
+			r.data.size == 0 && !r.readClosed
+		if idle {
+			r.readClosed, r.writeStillOpen = true, true
+		}
+		if p.waiting {
+			if p.parkRequested = p.waitingAtLastScan; p.parkRequested {
+				parked++
+				r.readCond.Broadcast()
+			}
+			p.waitingAtLastScan = true
+		}
+		r.mu.Unlock()
+		if idle {
+			s.wakeReader() // the handler sees the end and closes
+		}
+	}
+	return parked
+}
+
+// wakeReader wakes the goroutine that waits to read from s, or resumes the
+// handler if it is parked.
+func (s *Stream) wakeReader() {
+	s.recv.readCond.Broadcast()
+	if s.recv.parked.Load() {
+		s.unpark()
+	}
+}
+
+func (s *Stream) unpark() {
+	r := &s.recv
+	r.mu.Lock()
+	f := r.park.resume
+	r.park.resume = nil
+	r.parked.Store(false)
+	r.mu.Unlock()
+	if f != nil {
+		s.conn.opts.Workers.start(handlerJob{stream: s, resume: f})
+	}
+}
+
+// recordHandlerReturn records that a goroutine has returned from the handler,
+// and reports whether it was the last one. The last one is either the goroutine
+// that did not park, or an earlier goroutine that parked but was slower to
+// return.
+func (s *Stream) recordHandlerReturn() (last bool) {
+	r := &s.recv
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.park.handlerReturnCount++
+	return r.park.handlerReturnCount > r.park.parkCount
+}

@@ -1,0 +1,197 @@
+package h2
+
+import (
+	"cmp"
+	"math"
+	"sync/atomic"
+)
+
+// A Budget limits the memory that peers can occupy by sending data faster than
+// it is read, across all connections of a process. It is safe for concurrent
+// use.
+//
+// A Budget tracks three quantities:
+//   - Window growth: how far receive windows have grown beyond their initial
+//     size, which peers may use in the future. Windows grow only while the
+//     total is below half the limit.
+//   - Queued bytes: data that waits in receive queues. Above half the limit,
+//     windows shrink because credit is withheld. Above the full limit, new
+//     streams are reset with REFUSED_STREAM, which lets the client retry them.
+//   - Held bytes: parts of messages that are retained after they were read,
+//     such as large headers and bodies that a filter inspects. They may use
+//     half the limit and are counted separately, so that large uploads do not
+//     cause large headers to be rejected, or the reverse.
+//
+// The receive queues therefore hold at most
+//
+//	limit/2 + streams × InitialWindow
+//
+// bytes, and only clients that fill every stream reach the second term. The
+// memory that backs these bytes can be a little more than twice as large,
+// because blocks are at least half full.
+type Budget struct {
+	limit             atomic.Int64
+	windowGrowthBytes atomic.Int64
+	queuedBytes       atomic.Int64
+	heldBytes         atomic.Int64
+	requestWindow     atomic.Int64 // set by ScaleWindows; 0 if never set
+
+	// tunnelCount is the number of tunnels that clients have open. Clients can
+	// fill the windows of all their tunnels before the proxy can react, so the
+	// initial window also shrinks when these windows together would exceed half
+	// the limit.
+	tunnelCount atomic.Int64
+	// tunnelWindow is the initial window, in bytes, of streams that clients
+	// open. Zero means normalInitialWindow.
+	tunnelWindow atomic.Int64
+}
+
+// NewBudget returns a Budget of limit bytes. A quarter of the process's memory
+// limit is a good value, because the garbage collector may need the same amount
+// again.
+func NewBudget(limit int64) *Budget {
+	b := &Budget{}
+	b.limit.Store(limit)
+	return b
+}
+
+// SetLimit changes the limit, in bytes. Streams keep their current windows
+// until they next return credit.
+func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
+
+// Limit returns the budget in bytes.
+func (b *Budget) Limit() int64 { return b.limit.Load() }
+
+// Grown returns the bytes by which the windows of open streams exceed their
+// initial size.
+func (b *Budget) Grown() int64 { return b.windowGrowthBytes.Load() }
+
+// ScaleWindows adjusts the initial stream window to the number of in-flight
+// requests, so that their windows together use at most a quarter of the limit.
+// The chosen window stays valid for up to upTo requests. If usual is true, the
+// window has its normal size and also stays valid when the number of requests
+// falls. Each connection announces the new window with its next request or
+// response.
+func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
+	initial := int64(normalInitialWindow)
+	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
+		initial /= 2
+	}
+	b.requestWindow.Store(initial)
+	if initial == minInitialWindow {
+		return math.MaxInt64, false
+	}
+	return b.limit.Load() / 4 / initial, initial == normalInitialWindow
+}
+
+// normalInitialWindow is the initial stream window, in bytes, while few streams
+// are in flight. At this size the budget does not override
+// [Options.InitialWindow].
+const normalInitialWindow = 64 << 10
+
+// initialWindow returns the initial window, in bytes, for the streams of a
+// connection whose configured window is usual. client indicates that the local
+// side opens the streams. A nil Budget returns usual.
+func (b *Budget) initialWindow(usual uint32, client bool) int64 {
+	size := int64(usual)
+	if b == nil {
+		return size
+	}
+	if initial := b.requestWindow.Load(); initial > 0 && initial < normalInitialWindow {
+		size = min(initial, size)
+	}
+	if !client {
+		// Otherwise the configured window applies.
+		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow {
+			size = min(initial, size)
+		}
+	}
+	return size
+}
+
+// addTunnels records that a client opened a tunnel (n = 1) or that one closed
+// (n = -1). It halves or doubles the initial tunnel window if necessary.
+func (b *Budget) addTunnels(n int64) {
+	if b == nil {
+		return
+	}
+	tunnels := b.tunnelCount.Add(n)
+	initial := cmp.Or(b.tunnelWindow.Load(), normalInitialWindow)
+	switch {
+	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
+		b.tunnelWindow.Store(initial / 2)
+	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
+		// Hysteresis, to avoid frequent changes.
+		b.tunnelWindow.Store(initial * 2)
+	}
+}
+
+// Queued returns the number of bytes that have been received but not yet read.
+func (b *Budget) QueuedBytes() int64 { return b.queuedBytes.Load() }
+
+// reserveGrowth reserves n bytes of window growth. It returns false if the
+// budget has no capacity for them.
+func (b *Budget) reserveWindowGrowth(n int64) bool {
+	if b == nil {
+		return true
+	}
+	maxGrowth := b.limit.Load() / 2
+	if initial := b.requestWindow.Load(); initial > 0 && initial < normalInitialWindow {
+		maxGrowth /= 4 // many requests are in flight
+	}
+	if b.windowGrowthBytes.Add(n) > maxGrowth {
+		b.windowGrowthBytes.Add(-n)
+		return false
+	}
+	return true
+}
+
+func (b *Budget) releaseWindowGrowth(n int64) {
+	if b != nil && n != 0 {
+		b.windowGrowthBytes.Add(-n)
+	}
+}
+
+func (b *Budget) addQueuedBytes(n int64) {
+	if b != nil && n != 0 {
+		b.queuedBytes.Add(n)
+	}
+}
+
+// Hold reserves n bytes for a part of a message that the caller retains after
+// reading it. It returns false if that would exceed [Budget.Capacity]. The
+// caller must call [Budget.Release] to free the reservation.
+func (b *Budget) Hold(n int64) bool {
+	if b == nil {
+		return true
+	}
+	if b.heldBytes.Add(n) > b.HoldCapacity() {
+		b.heldBytes.Add(-n)
+		return false
+	}
+	return true
+}
+
+// Capacity returns the most that Hold reserves in total, in bytes. It must not
+// be called on a nil Budget.
+func (b *Budget) HoldCapacity() int64 { return b.limit.Load() / 2 }
+
+// Release frees n bytes that were reserved by [Budget.Hold].
+func (b *Budget) Release(n int64) {
+	if b != nil && n != 0 {
+		b.heldBytes.Add(-n)
+	}
+}
+
+// Held returns the number of bytes currently reserved by [Budget.Hold].
+func (b *Budget) HeldBytes() int64 { return b.heldBytes.Load() }
+
+// shouldShrinkWindows reports whether queued bytes exceed half the limit, in
+// which case receive windows must shrink.
+func (b *Budget) shouldShrinkWindows() bool {
+	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
+}
+
+// isExhausted reports whether queued bytes exceed the limit, in which case new
+// streams must be rejected.
+func (b *Budget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }

@@ -1,0 +1,248 @@
+package h2
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"testing/synctest"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+// A scenePeer is the remote end of a scene's connection. It writes and reads
+// frames with golang.org/x/net/http2.
+type scriptedPeer struct {
+	runner            *scriptRunner
+	fixture           *frameFixture // writes frames into staged
+	stagedOutput      stagingConn
+	sentBodyBytes     map[uint32]int // body bytes, by stream
+	receivedBodyBytes map[uint32]int
+
+	in          bytes.Buffer
+	framer      *http2.Framer
+	decoder     *hpack.Decoder
+	headerBlock []byte
+}
+
+// A stagingConn collects bytes that the peer has written but that are not yet
+// readable by the connection under test.
+type stagingConn struct {
+	net.Conn
+	b []byte
+}
+
+func (s *stagingConn) Write(p []byte) (int, error) {
+	s.b = append(s.b, p...)
+	return len(p), nil
+}
+
+func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
+	p := &scriptedPeer{runner: sc, sentBodyBytes: map[uint32]int{}, receivedBodyBytes: map[uint32]int{}, decoder: hpack.NewDecoder(4096, nil)}
+	f := &frameFixture{t: sc.t, peerConn: &p.stagedOutput, framer: http2.NewFramer(&p.stagedOutput, nil)}
+	f.enc, f.framer.AllowIllegalWrites = hpack.NewEncoder(&f.headerBlockBuf), true
+	p.fixture, p.framer = f, http2.NewFramer(nil, &p.in)
+	return p
+}
+
+// patternBytes returns n bytes of the test body, starting at offset from. The
+// pattern has a prime period, which exposes lost, duplicated or reordered
+// bytes.
+func patternBytes(from, n int) []byte {
+	const period = 251
+	var one [period]byte
+	for i := range one {
+		one[i] = byte((from + i) % period)
+	}
+	return bytes.Repeat(one[:], n/period+1)[:n]
+}
+
+// runPeerLine runs a ">" line of a scene. The line holds a frame in the fixture
+// syntax, a shorthand for a frame, or one of these commands:
+//
+//	stalls, reads   the peer stops or resumes reading
+//	ends            the peer closes its side of the transport
+//	breaks          writes to the peer fail
+//	... ; but 5     hold back the last 5 bytes until the next line, which may be "rest"
+//	... apart=5     repeat the line 5 times, each in a separate read
+func (sc *scriptRunner) runPeerLine(words []string) {
+	if times, ok := strings.CutPrefix(words[len(words)-1], "apart="); ok {
+		for range sc.parseInt(times) {
+			sc.runPeerLine(words[:len(words)-1])
+			synctest.Wait()
+		}
+		return
+	}
+	p, late := sc.remote, 0
+	var then func(*memoryTransport)
+	for len(words) > 0 {
+		n := slices.Index(append(slices.Clip(words), ";"), ";")
+		switch one := words[:n]; one[0] {
+		case "stalls":
+			sc.transport.update(func(w *memoryTransport) { w.stalled = true })
+			// Block the writer on this PING, so that all later output forms one
+			// batch.
+			sc.conn.Ping()
+			synctest.Wait()
+		case "reads":
+			then = func(w *memoryTransport) { w.stalled = false }
+		case "ends":
+			then = func(w *memoryTransport) { w.readErr = io.EOF }
+		case "breaks":
+			then = func(w *memoryTransport) { w.writeErr = errWireBroken }
+		case "but":
+			late = sc.parseInt(one[1])
+		case "rest":
+		default:
+			p.writeFrame(one)
+		}
+		words = words[min(n+1, len(words)):]
+	}
+	sc.transport.update(func(w *memoryTransport) {
+		now := len(p.stagedOutput.b) - late
+		w.in, p.stagedOutput.b = append(w.in, p.stagedOutput.b[:now]...), p.stagedOutput.b[now:]
+		if then != nil {
+			then(w)
+		}
+	})
+}
+
+func (p *scriptedPeer) writeFrame(words []string) {
+	f := p.fixture
+	headers := func(pseudo ...string) {
+		p.writeFixtureFrame(slices.Concat([]string{"HEADERS", words[1]}, pseudo, words[2:]))
+	}
+	switch kind := words[0]; kind {
+	case "PREFACE":
+		_, _ = io.WriteString(f.peerConn, http2.ClientPreface)
+	case "ACK":
+		_ = f.framer.WriteSettingsAck()
+	case "PONG":
+		_ = f.framer.WritePing(true, [8]byte([]byte(words[1])))
+	case "GET", "POST", "HEAD":
+		headers(":method="+kind, ":scheme=http", ":authority=a", ":path=/")
+	case "CONNECT":
+		headers(":method=CONNECT", ":authority=a:1")
+	case "100", "103", "199", "200", "201", "204", "300", "304", "404":
+		headers(":status=" + kind)
+	case "DATA":
+		p.writeData(uint32(p.runner.parseInt(words[1])), p.runner.parseInt(words[2]), words[3:])
+	case "GOAWAY": // the third number is the debug data size
+		words = append(words, "0")
+		_ = f.framer.WriteGoAway(uint32(p.runner.parseInt(words[1])), http2.ErrCode(p.runner.parseInt(words[2])),
+			bytes.Repeat([]byte("x"), p.runner.parseInt(words[3])))
+	case "ZEROS":
+		_, _ = f.peerConn.Write(make([]byte, p.runner.parseInt(words[1])))
+	default:
+		p.writeFixtureFrame(words)
+	}
+}
+
+func (p *scriptedPeer) writeFixtureFrame(words []string) {
+	p.fixture.runLine(`> "` + strings.Join(words, `" "`) + `"`)
+}
+
+func (p *scriptedPeer) writeData(id uint32, n int, more []string) {
+	var padding []byte
+	times := 1
+	for _, w := range more {
+		switch name, value, _ := strings.Cut(w, "="); name {
+		case "pad":
+			padding = make([]byte, p.runner.parseInt(value))
+		case "times":
+			times = p.runner.parseInt(value)
+		}
+	}
+	for range times {
+		_ = p.fixture.framer.WriteDataPadded(id, slices.Contains(more, "end"), patternBytes(p.sentBodyBytes[id], n), padding)
+		p.sentBodyBytes[id] += n
+	}
+}
+
+// receive records a batch of complete frames written by the connection under
+// test.
+func (p *scriptedPeer) receive(b []byte) {
+	b, greets := bytes.CutPrefix(b, []byte(http2.ClientPreface))
+	if greets {
+		p.runner.recordf(0, "< PREFACE")
+	}
+	for p.in.Write(b); p.in.Len() > 0; {
+		frame, err := p.framer.ReadFrame()
+		if err != nil {
+			p.runner.t.Error("our side has sent what is no frame: ", err)
+			return
+		}
+		p.runner.recordf(frame.Header().StreamID, "< %s", p.describeFrame(frame))
+	}
+}
+
+func (p *scriptedPeer) describeFrame(frame http2.Frame) string {
+	h := frame.Header()
+	text := fmt.Sprintf("%v %d", h.Type, h.StreamID)
+	if f, ok := frame.(interface{ StreamEnded() bool }); ok && f.StreamEnded() {
+		text += " end"
+	}
+	switch f := frame.(type) {
+	case *http2.DataFrame:
+		if !bytes.Equal(f.Data(), patternBytes(p.receivedBodyBytes[h.StreamID], len(f.Data()))) {
+			p.runner.t.Errorf("stream %d: other bytes were sent than written", h.StreamID)
+		}
+		p.receivedBodyBytes[h.StreamID] += len(f.Data())
+		return fmt.Sprintf("%s, %d bytes", text, h.Length)
+	case *http2.HeadersFrame:
+		return text + p.describeFragment(f.HeaderBlockFragment(), f.HeadersEnded())
+	case *http2.ContinuationFrame:
+		return text + p.describeFragment(f.HeaderBlockFragment(), f.HeadersEnded())
+	case *http2.RSTStreamFrame:
+		return fmt.Sprintf("%s %v", text, f.ErrCode)
+	case *http2.WindowUpdateFrame:
+		return fmt.Sprintf("%s %d", text, f.Increment)
+	case *http2.GoAwayFrame:
+		return strings.TrimSpace(fmt.Sprintf("GOAWAY last=%d %v %s", f.LastStreamID, f.ErrCode, f.DebugData()))
+	case *http2.PingFrame:
+		if f.IsAck() {
+			return "PONG"
+		}
+		return fmt.Sprintf("PING %s", f.Data[:])
+	case *http2.SettingsFrame:
+		if f.IsAck() {
+			return "ACK"
+		}
+		text = "SETTINGS"
+		_ = f.ForeachSetting(func(s http2.Setting) error { text += fmt.Sprintf(" %d=%d", s.ID, s.Val); return nil })
+	}
+	return text
+}
+
+// describeFragment describes a header block fragment. A never-indexed header is
+// followed by "!".
+func (p *scriptedPeer) describeFragment(b []byte, last bool) (text string) {
+	if p.headerBlock = append(p.headerBlock, b...); !last || len(p.headerBlock) > 1000 {
+		text = fmt.Sprintf(", %d bytes", len(b))
+	}
+	if !last {
+		return text
+	}
+	list, err := p.decoder.DecodeFull(p.headerBlock)
+	if p.headerBlock = nil; err != nil {
+		p.runner.t.Error(err)
+	}
+	for _, f := range list {
+		if text += " " + f.Name + "=" + abbreviateRepeatedX(f.Value); f.Sensitive {
+			text += "!"
+		}
+	}
+	return text
+}
+
+// abbreviateXRun replaces a long trailing run of "x" in s with the scene
+// notation "x*N".
+func abbreviateRepeatedX(s string) string {
+	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {
+		return fmt.Sprintf("%sx*%d", head, len(s)-len(head))
+	}
+	return s
+}

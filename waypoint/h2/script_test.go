@@ -1,0 +1,312 @@
+package h2
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
+// in-memory connection with a fake clock that advances only when a line
+// requests it. After each line, the test waits until all goroutines are
+// blocked, so the script shows exactly which frames are sent, which calls
+// block, and when.
+//
+//	# title
+//	server ..., client ...   the role under test and its options (scene.applyOption)
+//	> ...     an action of the peer (scene.runPeerLine); frames separated by ";" arrive together
+//	! ...     a call on the connection (scene.callConn), or on a stream if the
+//	          line starts with its ID (streamDriver.call)
+//	  < ...   a frame that the connection sends
+//	  = ...   the result of a call, or a callback
+//	  ~ ...   the counters that changed
+//
+// Bodies are specified by length, and every byte is checked. Every scene must
+// end with the connection closed and all counters at zero. With -update, the
+// indented lines are rewritten.
+func TestScenes(t *testing.T) {
+	files, err := filepath.Glob("testdata/scenes/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("no scenes", err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parts := strings.Split(string(text), "\n# ")
+		for i, want := range parts[1:] {
+			title, _, _ := strings.Cut(want, "\n")
+			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScript(t, want) })
+				if got := parts[i+1]; got != want && !*updateGolden {
+					t.Errorf("%s\nthe whole scene:\n%s", firstDifference("# "+want, "# "+got), got)
+				}
+			})
+		}
+		if *updateGolden {
+			if err := os.WriteFile(file, []byte(strings.Join(parts, "\n# ")), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// runScene runs the scene in text and returns it with the expected output
+// replaced by the actual output.
+func runScript(t *testing.T, text string) string {
+	var out []string
+	var sc *scriptRunner
+	for i, line := range strings.Split(text, "\n") {
+		if strings.HasPrefix(line, "  ") {
+			continue
+		}
+		out = append(out, line)
+		words := splitQuoted(line)
+		if i == 0 || len(words) == 0 {
+			continue
+		}
+		switch words[0] {
+		case "server", "client":
+			if sc != nil {
+				sc.closeAndCheckLeaks()
+			}
+			sc = newScriptRunner(t, words)
+		case ">":
+			sc.runPeerLine(words[1:])
+		case "!":
+			sc.runCallLine(words[1:])
+		default:
+			continue // prose
+		}
+		out = append(out, sc.takeOutputLines()...)
+	}
+	sc.closeAndCheckLeaks()
+	return strings.Join(out, "\n")
+}
+
+type scriptRunner struct {
+	t                *testing.T
+	conn             *Conn
+	transport        *memoryTransport
+	remote           *scriptedPeer
+	budget           *Budget
+	otherQueuedBytes int64 // budget used by other connections
+
+	skipHandshake, skipServe bool // the "raw" and "unserved" options
+
+	mu        sync.Mutex
+	lineStart time.Time // when the current script line began
+	output    []outputLine
+	drivers   map[uint32]*streamDriver
+	counters  map[string]int64
+}
+
+// An outputLine is one line of a scene's actual output.
+type outputLine struct {
+	elapsed time.Duration
+	stream  uint32
+	text    string
+}
+
+func newScriptRunner(t *testing.T, words []string) *scriptRunner {
+	sc := &scriptRunner{
+		t: t, budget: NewBudget(1 << 30), lineStart: time.Now(), drivers: map[uint32]*streamDriver{},
+		counters: map[string]int64{},
+	}
+	sc.remote = newScriptedPeer(sc)
+	sc.transport = newMemoryTransport(sc.remote.receive, func(event string) { sc.recordf(0, "< %s", event) })
+	o := Options{
+		Budget: sc.budget, Logger: slog.New(slog.DiscardHandler),
+		OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") },
+	}
+	for _, w := range words[1:] {
+		sc.applyOption(&o, w)
+	}
+	if words[0] == "server" {
+		sc.conn = NewServer(sc.transport, o, sc.handleStream)
+	} else {
+		sc.conn = NewClient(sc.transport, o)
+	}
+	if sc.skipServe {
+		return sc
+	}
+	go sc.serve()
+	synctest.Wait()
+	if !sc.skipHandshake {
+		if words[0] == "server" {
+			sc.runPeerLine([]string{"PREFACE"})
+		}
+		sc.runPeerLine([]string{"SETTINGS", ";", "ACK"})
+		sc.takeOutputLines() // discard the handshake output
+	}
+	return sc
+}
+
+func (sc *scriptRunner) serve() { sc.recordf(0, "= Serve: %s", formatError(sc.conn.Serve())) }
+
+func (sc *scriptRunner) applyOption(o *Options, word string) {
+	name, value, _ := strings.Cut(word, "=")
+	sizes := map[string]*uint32{
+		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.PeerMaxStreams, "window": &o.InitialWindow,
+		"max-window":  &o.MaxWindow,
+		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize,
+		"max-streams": &o.MaxLifetimeStreams,
+	}
+	limits := map[string]*int{
+		"fields": &o.Limits.MaxHeaderFields, "continuations": &o.Limits.MaxContinuations,
+		"resets":   &o.Limits.ResetBurst,
+		"controls": &o.Limits.ControlFrameBurst, "unsent": &o.Limits.MaxQueuedControlFrames,
+		"informational": &o.Limits.MaxInformationalResponses,
+	}
+	times := map[string]*time.Duration{
+		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxAge, "rtt": &sc.transport.rtt,
+	}
+	switches := map[string]*bool{
+		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.transport.supportsBulk,
+		"half-close": &sc.transport.supportsHalfClose, "connect-protocol": &o.EnableConnectProtocol,
+	}
+	switch {
+	case sizes[name] != nil:
+		*sizes[name] = uint32(sc.parseInt(value))
+	case limits[name] != nil:
+		*limits[name] = sc.parseInt(value)
+	case times[name] != nil:
+		*times[name] = sc.parseDuration(value)
+	case switches[name] != nil:
+		*switches[name] = true
+	case name == "budget":
+		sc.budget.SetLimit(int64(sc.parseInt(value)))
+	case name == "overloaded":
+		o.Overloaded = func() bool { sc.recordf(0, "= asked whether to refuse"); return value == "refuse" }
+	default:
+		sc.t.Fatal("unknown option ", word)
+	}
+}
+
+func (sc *scriptRunner) parseInt(word string) int {
+	n, err := strconv.Atoi(word)
+	if err != nil {
+		sc.t.Error(err)
+	}
+	return n
+}
+
+func (sc *scriptRunner) parseDuration(word string) time.Duration {
+	d, err := time.ParseDuration(word)
+	if err != nil {
+		sc.t.Error(err)
+	}
+	return d
+}
+
+func (sc *scriptRunner) recordf(stream uint32, format string, args ...any) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	sc.output = append(sc.output, outputLine{
+		time.Since(sc.lineStart), stream, strings.TrimSpace(fmt.Sprintf(format, args...)),
+	})
+}
+
+// outcome returns the output produced by the last script line. It sorts
+// concurrent events by stream, with connection-level frames last.
+func (sc *scriptRunner) takeOutputLines() (lines []string) {
+	synctest.Wait()
+	sc.mu.Lock()
+	pending := sc.output
+	sc.output, sc.lineStart = nil, time.Now()
+	sc.mu.Unlock()
+	slices.SortStableFunc(pending, func(a, b outputLine) int {
+		order := cmp.Or(cmp.Compare(a.elapsed, b.elapsed), cmp.Compare(a.text[0], b.text[0]),
+			cmp.Compare(a.stream-1, b.stream-1))
+		if order == 0 && a.text[0] == '=' {
+			return cmp.Compare(a.text, b.text)
+		}
+		return order
+	})
+	for len(pending) > 0 {
+		r, n := pending[0], 1
+		for n < len(pending) && pending[n] == r {
+			n++
+		}
+		pending = pending[n:]
+		if n > 1 {
+			r.text += fmt.Sprintf(" (%d times)", n)
+		}
+		if r.elapsed > 0 {
+			r.text += fmt.Sprintf(" (after %v)", r.elapsed)
+		}
+		lines = append(lines, "  "+r.text)
+	}
+	if changed := sc.changedCounters(); changed != "" {
+		lines = append(lines, "  ~"+changed)
+	}
+	return lines
+}
+
+func (sc *scriptRunner) changedCounters() (changed string) {
+	b, stats := sc.budget, sc.conn.Stats()
+	for _, c := range []struct {
+		name string
+		n    int64
+	}{
+		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()},
+		{"queued", b.QueuedBytes() - sc.otherQueuedBytes}, {"held", b.HeldBytes()}, {"grown", b.Grown()},
+		{"refused", stats.StreamsRefused}, {"resets", stats.ResetsSent}, {"left", stats.StreamsOpenAtClose},
+	} {
+		if sc.counters[c.name] != c.n {
+			sc.counters[c.name] = c.n
+			changed += fmt.Sprintf(" %s=%d", c.name, c.n)
+		}
+	}
+	return changed
+}
+
+// finish closes the connection and verifies that it leaked nothing.
+func (sc *scriptRunner) closeAndCheckLeaks() {
+	sc.conn.Close(nil)
+	synctest.Wait()
+	sc.mu.Lock()
+	users := sc.drivers
+	sc.mu.Unlock()
+	for _, u := range users {
+		u.release()
+	}
+	time.Sleep(time.Minute)
+	synctest.Wait()
+	select {
+	case <-sc.conn.Done():
+	default:
+		sc.t.Error("the connection is not done")
+	}
+	sc.changedCounters()
+	sc.conn.mu.Lock()
+	sc.counters["handlers"], sc.counters["known streams"] = int64(sc.conn.runningHandlers), int64(len(sc.conn.streams))
+	sc.conn.mu.Unlock()
+	sc.conn.out.mu.Lock()
+	sc.counters["waiting writers"] = int64(sc.conn.out.dataWaiters + sc.conn.out.windowSharing.waitingStreams)
+	sc.conn.out.mu.Unlock()
+	for _, name := range []string{
+		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
+	} {
+		if n := sc.counters[name]; n != 0 {
+			sc.t.Errorf("%s: %d at the end", name, n)
+		}
+	}
+	sc.transport.update(func(w *memoryTransport) {
+		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
+			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
+			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,
+				w.bytesWritten, s)
+		}
+	})
+}

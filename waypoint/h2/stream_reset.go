@@ -1,0 +1,273 @@
+package h2
+
+import (
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// markHalfClosed records that one direction of s has ended, and reports whether
+// this call closed the stream in both directions. If so, the stream has been
+// removed from the connection, and the caller must call Conn.finishStream once
+// it holds no lock.
+func (s *Stream) markHalfClosed(direction uint32) (both bool) {
+	old := s.closeFlags.Or(direction)
+	if old&closedBoth == closedBoth || (old|direction)&closedBoth != closedBoth {
+		return false
+	}
+	s.conn.completedStreams.Add(1)
+	s.conn.removeStream(s, causeCompleted)
+	return true
+}
+
+// resetDelay is how long a client delays RST_STREAM for a request that has no
+// response yet, so that the server has time to see the request first. Many
+// servers penalize resets of streams that they have not yet seen, because that
+// is the pattern of a rapid reset attack (CVE-2023-44487). Rust's h2, which
+// ztunnel uses, closes the connection, and all tunnels on it, at the 21st such
+// reset.
+const resetDelay = 10 * time.Millisecond
+
+// Reset implements [message.Stream]. It also discards any data that was
+// received but not read.
+func (s *Stream) Reset(code message.ResetCode) {
+	if s.isAwaitingResponse() {
+		s.resetLater(code)
+	} else {
+		s.resetNow(code)
+	}
+}
+
+// resetLater fails the stream's operations immediately, but sends RST_STREAM
+// only after [resetDelay].
+func (s *Stream) resetLater(code message.ResetCode) {
+	switch old := s.closeFlags.Or(closedReset); {
+	case old&closedBoth == closedBoth:
+		// The whole response arrived after the check in Reset. Discard it,
+		// because it will not be read.
+		s.resetNow(code)
+	case old&closedReset == 0:
+		s.recv.mu.Lock()
+		s.recv.onReset = nil // suppress callbacks during the delay
+		s.recv.mu.Unlock()
+		s.failOperations(&message.ResetError{Code: code}, false, keepNoDataAfterReset)
+		time.AfterFunc(resetDelay, func() { s.resetNow(code) })
+	}
+}
+
+// isAwaitingResponse reports whether s is a client stream that has sent its
+// request headers and has not received any response headers.
+func (s *Stream) isAwaitingResponse() bool {
+	if !s.conn.isClient {
+		return false
+	}
+	s.recv.mu.Lock()
+	responded := s.recv.responseStarted
+	s.recv.mu.Unlock()
+	if responded {
+		return false
+	}
+	s.conn.out.mu.Lock()
+	defer s.conn.out.mu.Unlock()
+	return s.send.headersSent
+}
+
+func (s *Stream) resetNow(code message.ResetCode) {
+	e := &message.ResetError{Code: code}
+	live := s.closeFlags.Or(closedBoth|closedReset)&closedBoth != closedBoth
+	if live {
+		s.conn.resetsSent.Add(1)
+		s.conn.removeStream(s, causeLocalReset)
+	}
+	s.failOperations(e, live, keepNoDataAfterReset)
+	if live {
+		s.conn.finishStream(s)
+	}
+}
+
+// abort resets s, usually because the peer violated the protocol on it, and
+// reports e to the OnReset callback.
+func (s *Stream) abort(e *message.ResetError) {
+	if s.closeFlags.Or(closedBoth|closedReset)&closedBoth == closedBoth {
+		return
+	}
+	s.conn.resetsSent.Add(1)
+	s.conn.removeStream(s, causeLocalReset)
+	s.failOperations(e, true, keepNoDataAfterReset)
+	s.conn.finishStream(s)
+	s.reportReset(e)
+}
+
+// fail ends s with the error e because the peer reset it or the connection was
+// lost. It does not send RST_STREAM.
+func (s *Stream) fail(e *message.ResetError) {
+	old := s.closeFlags.Or(closedBoth | closedReset)
+	if old&closedBoth == closedBoth {
+		return
+	}
+	// If the peer's message is complete, it stays readable. A server that then
+	// resets the stream because it does not need the rest of the request (RFC
+	// 9113, 8.1) has not failed the request.
+	recvComplete := old&closedRecv != 0
+	keep := keepNoDataAfterReset
+	switch {
+	case recvComplete:
+		keep = keepAllAfterReset
+	case s.conn.isClient && s.isConnect:
+		// An endpoint that responds early and closes with unread data causes a
+		// reset right after its response. The tunnel represents a TCP
+		// connection, on which Linux would also let the response be read.
+		keep = keepBytesAfterReset
+	}
+	s.conn.removeStream(s, causePeerReset)
+	s.failOperations(e, false, keep)
+	s.conn.finishStream(s)
+	if !recvComplete || !s.conn.isClient || e.Code != message.NoError || !e.Remote {
+		s.reportReset(e)
+	}
+}
+
+// A keepMode specifies which received data remains readable after a stream is
+// reset.
+type resetKeepMode uint8
+
+const (
+	keepNoDataAfterReset resetKeepMode = iota
+	keepBytesAfterReset                // buffered data, then the error
+	keepAllAfterReset                  // the complete message, with no error
+)
+
+// failOperations makes all methods of s fail with e, except for reads of the
+// data that keep preserves. If rst is true, it queues RST_STREAM as the
+// stream's last frame.
+func (s *Stream) failOperations(e *message.ResetError, rst bool, keep resetKeepMode) {
+	r := &s.recv
+	r.mu.Lock()
+	if keep != keepAllAfterReset && r.err == nil {
+		r.err = e
+	}
+	if keep == keepNoDataAfterReset {
+		r.head, r.queuedHeads = nil, nil
+	}
+	r.mu.Unlock()
+	s.wakeReader()
+	if keep == keepNoDataAfterReset {
+		s.discardUnread()
+	}
+
+	o, w := &s.conn.out, &s.send
+	o.mu.Lock()
+	flooded := false
+	if rst && s.id != 0 && o.err == nil && !o.closing {
+		b := o.pendingBuffer()
+		b.b = appendRSTStream(b.b, s.id, e.Code)
+		o.queuedControlFrames++
+		flooded = o.queuedControlFrames > s.conn.opts.Limits.MaxQueuedControlFrames
+		o.wakeWriter()
+	}
+	if w.err == nil {
+		w.err = e
+	}
+	w.creditCond.Broadcast()
+	if w.waitingForBufferSpace {
+		o.dataCond.Broadcast()
+		o.headersCond.Broadcast()
+	}
+	o.mu.Unlock()
+	if flooded {
+		s.conn.terminate(errControlFlood)
+	}
+}
+
+// discardUnread frees the data that was received but not read, and releases its
+// budget.
+func (s *Stream) discardUnread() {
+	s.recv.mu.Lock()
+	n := s.recv.data.discardAll()
+	s.recv.mu.Unlock()
+	s.conn.opts.Budget.addQueuedBytes(-int64(n))
+}
+
+func (s *Stream) reportReset(e *message.ResetError) {
+	s.recv.mu.Lock()
+	f := s.recv.onReset
+	var callbackDone chan struct{}
+	if f == nil {
+		s.recv.unreportedReset = e
+	} else {
+		callbackDone = make(chan struct{})
+		s.recv.resetCallbackDone = callbackDone
+	}
+	s.recv.onReset = nil
+	s.recv.mu.Unlock()
+	if f != nil {
+		defer close(callbackDone)
+		f(e)
+	}
+}
+
+// A closeCause records how a stream was closed, which determines how late
+// frames on it are handled (RFC 9113, 5.1, "closed").
+type closeCause uint8
+
+const (
+	causeUnknown   closeCause = iota // too old to be remembered
+	causeCompleted                   // END_STREAM in both directions
+	causePeerReset                   // RST_STREAM was received
+	// causeLocalReset means that RST_STREAM was sent. Frames that the peer sent
+	// before it saw the reset are ignored.
+	causeLocalReset
+)
+
+// closedStreams remembers how the most recent streams were closed. Locally
+// reset streams have a separate ring, so that streams that complete normally do
+// not evict them. Late frames on a locally reset stream must not be treated as
+// errors.
+type closedStreamHistory struct {
+	localResets, otherCloses streamIDRing
+}
+
+// An idRing is a ring buffer of stream IDs. It holds the streams of two full
+// connections, which is the number that may still have frames in transit.
+type streamIDRing struct {
+	ids  []uint32
+	next int
+}
+
+const idRingSize = 256
+
+// add stores id in the ring and overwrites the oldest entry if the ring is
+// full. The lowest bit of a client's stream ID is always 1, so closedStreams
+// clears it to mark causePeerReset.
+func (r *streamIDRing) add(id uint32) {
+	if len(r.ids) < idRingSize {
+		r.ids = append(r.ids, id)
+		return
+	}
+	r.ids[r.next] = id
+	r.next = (r.next + 1) % idRingSize
+}
+
+func (c *closedStreamHistory) add(id uint32, cause closeCause) {
+	switch cause {
+	case causeLocalReset:
+		c.localResets.add(id)
+	case causePeerReset:
+		c.otherCloses.add(id &^ 1)
+	default:
+		c.otherCloses.add(id)
+	}
+}
+
+func (c *closedStreamHistory) causeOf(id uint32) closeCause {
+	switch {
+	case slices.Contains(c.localResets.ids, id):
+		return causeLocalReset
+	case slices.Contains(c.otherCloses.ids, id&^1):
+		return causePeerReset
+	case slices.Contains(c.otherCloses.ids, id):
+		return causeCompleted
+	}
+	return causeUnknown
+}

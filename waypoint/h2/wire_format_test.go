@@ -1,0 +1,96 @@
+package h2
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"golang.org/x/net/http2"
+)
+
+// TestPseudoHeaderValidCharacters tests every byte as the first and as a later
+// character of each pseudo-header value.
+func TestPseudoHeaderValidCharacters(t *testing.T) {
+	const (
+		capitals = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+		letters  = capitals + "abcdefghijklmnopqrstuvwxyz"
+		digits   = "0123456789"
+		host     = letters + digits + "!$%&'()*+,-.:;=[]_~"
+		method   = capitals + digits + "!#$%&'*+-.^_`|~"
+	)
+	var high []byte
+	for c := 0x80; c <= 0xff; c++ {
+		high = append(high, byte(c))
+	}
+	for name, c := range map[string]struct {
+		valid       func(string) bool
+		first, rest string
+	}{
+		":method":    {validMethod, method, method},
+		":scheme":    {validScheme, letters, letters + digits + "+-."},
+		":authority": {validAuthority, host, host},
+		":path": {
+			func(s string) bool { return validPath(s, "GET") }, "/", host + "\"#/<>?@\\^`{|}" + string(high),
+		},
+	} {
+		for i := range 256 {
+			one := string([]byte{byte(i)})
+			if got := c.valid(one); got != strings.Contains(c.first, one) {
+				t.Errorf("%s: %q first: %v", name, one, got)
+			}
+			if got := c.valid(c.first[:1] + one); got != strings.Contains(c.rest, one) {
+				t.Errorf("%s: %q behind it: %v", name, one, got)
+			}
+		}
+	}
+}
+
+func TestFrameHeaderEncoding(t *testing.T) {
+	b := appendFrameHeader(nil, 0x010203, frameData, 5, 0x06070809)
+	want := http2.FrameHeader{Length: 0x010203, Flags: 5, StreamID: 0x06070809}
+	for _, length := range []int{0x010203, 0x0a0b0c} {
+		h, err := http2.ReadFrameHeader(bytes.NewReader(b))
+		if err != nil || int(h.Length) != length || h.Type != want.Type || h.Flags != want.Flags ||
+			h.StreamID != want.StreamID {
+			t.Errorf("% x: %v, %v", b, h, err)
+		}
+		if got := parseFrameHeader(b); got != (frameHeader{length, frameData, 5, want.StreamID}) {
+			t.Errorf("% x: %+v", b, got)
+		}
+		putFrameLength(b, 0x0a0b0c)
+	}
+}
+
+// TestClosedStreamsRemembersCause verifies that the last 256 locally reset
+// streams are remembered, no matter how many streams close in other ways.
+func TestClosedStreamsRemembersCause(t *testing.T) {
+	var c closedStreamHistory
+	for _, cause := range []closeCause{causeLocalReset, causeCompleted, causePeerReset} {
+		first := uint32(cause)*10000 + 1
+		for i := range uint32(600) {
+			c.add(first+2*i, cause)
+		}
+		for i := range uint32(600) {
+			want := cause
+			if i < 600-256 {
+				want = causeUnknown
+			}
+			if got := c.causeOf(first + 2*i); got != want {
+				t.Fatalf("stream %d of those that ended in way %d: %d", i, cause, got)
+			}
+		}
+	}
+	if got := c.causeOf(uint32(causeLocalReset)*10000 + 1199); got != causeLocalReset {
+		t.Errorf("a reset is forgotten: %d", got)
+	}
+}
+
+// TestLiteralUsesStaticNameIndex verifies that a name from the HPACK static
+// table is encoded as its index (RFC 7541, 6.2.3 and appendix A).
+func TestLiteralUsesStaticNameIndex(t *testing.T) {
+	for name, want := range map[string]string{":path": "\x14\x01v", "cookie": "\x1f\x11\x01v", "x": "\x10\x01x\x01v"} {
+		if got := appendNeverIndexedLiteral(nil, name, "v"); string(got) != want {
+			t.Errorf("%s: %q, want %q", name, got, want)
+		}
+	}
+}

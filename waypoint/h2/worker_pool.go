@@ -1,0 +1,115 @@
+package h2
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// A WorkerPool reuses goroutines to run stream handlers. A new goroutine starts
+// with a 2 KiB stack and a request needs 8 KiB. Growing the stack twice was a
+// sixth of the cost of a tunnel with one request. A worker keeps its grown
+// stack until the garbage collector finds it idle and halves it.
+//
+// The pool limits only the number of idle goroutines; any number of streams may
+// be served concurrently. All connections of a process may share one pool. The
+// zero value is ready to use, and a nil *WorkerPool starts a new goroutine for
+// each stream.
+type WorkerPool struct {
+	mu sync.Mutex
+	// idle holds the idle workers in LIFO order, so that no more stacks stay
+	// grown than are needed.
+	idle          []chan handlerJob
+	minIdle       int  // lowest len(idle) since the last trim
+	trimScheduled bool // a call to trimIdle is pending
+	closed        bool
+}
+
+const (
+	// maxIdleWorkers is the maximum number of idle workers, which together hold
+	// 2 MiB of stacks.
+	maxIdleWorkers = 256
+	// trimInterval is how long a worker may stay unused before it exits. It
+	// equals the time after which an idle tunnel releases its goroutine.
+	workerTrimInterval = time.Second
+)
+
+// A handlerJob is a request to run a stream's handler, or to resume it after it
+// parked.
+type handlerJob struct {
+	stream *Stream
+	resume func() // nil to start the handler
+}
+
+func (j handlerJob) run() { j.stream.conn.runHandler(j.stream, j.resume) }
+
+// start runs j on an idle worker or a new goroutine. It does not block.
+func (w *WorkerPool) start(j handlerJob) {
+	if w == nil {
+		go j.run()
+		return
+	}
+	w.mu.Lock()
+	n := len(w.idle) - 1
+	if n < 0 {
+		w.mu.Unlock()
+		go w.runWorker(j)
+		return
+	}
+	next := w.idle[n]
+	w.idle[n] = nil
+	w.idle = w.idle[:n]
+	w.minIdle = min(w.minIdle, n)
+	w.mu.Unlock()
+	next <- j
+}
+
+func (w *WorkerPool) runWorker(j handlerJob) {
+	self := make(chan handlerJob, 1)
+	for ok := true; ok; j, ok = <-self {
+		j.run()
+		j = handlerJob{} // do not retain the stream while idle
+		w.mu.Lock()
+		if w.closed || len(w.idle) >= maxIdleWorkers {
+			w.mu.Unlock()
+			return
+		}
+		w.idle = append(w.idle, self)
+		if !w.trimScheduled {
+			w.trimScheduled, w.minIdle = true, 0
+			time.AfterFunc(workerTrimInterval, w.trimIdle)
+		}
+		w.mu.Unlock()
+	}
+}
+
+// trimIdle stops the workers that have been idle since its previous call. It
+// reschedules itself while other idle workers remain.
+func (w *WorkerPool) trimIdle() {
+	w.mu.Lock()
+	n := min(w.minIdle, len(w.idle))
+	unused := slices.Clone(w.idle[:n])
+	rest := copy(w.idle, w.idle[n:])
+	clear(w.idle[rest:])
+	w.idle = w.idle[:rest]
+	w.minIdle = rest
+	if w.trimScheduled = rest > 0; w.trimScheduled {
+		time.AfterFunc(workerTrimInterval, w.trimIdle)
+	}
+	w.mu.Unlock()
+	for _, u := range unused {
+		close(u)
+	}
+}
+
+// Close stops the idle workers. Busy workers exit when their current job is
+// done.
+func (w *WorkerPool) Close() {
+	w.mu.Lock()
+	idle := w.idle
+	w.idle, w.closed = nil, true
+	w.mu.Unlock()
+	for _, s := range idle {
+		close(s)
+	}
+}

@@ -1,0 +1,95 @@
+package h2
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestWorkerPoolReusesGoroutines verifies that sequential streams share one
+// goroutine, that concurrent streams each get one, and that unused goroutines
+// exit.
+func TestWorkerPoolReusesGoroutines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w WorkerPool
+		idle := func() int {
+			synctest.Wait()
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return len(w.idle)
+		}
+		c := &Conn{}
+		c.opts = Options{}.withDefaults()
+		c.out.init(nil)
+		serve := func(f func()) {
+			s := newStream(c, 1)
+			s.closeFlags.Store(closedBoth)
+			w.start(handlerJob{stream: s, resume: f})
+		}
+		for range 10 {
+			var ran atomic.Bool
+			serve(func() { ran.Store(true) })
+			if n := idle(); n != 1 || !ran.Load() {
+				t.Fatalf("%d workers wait, the handler has run: %v", n, ran.Load())
+			}
+		}
+		release := make(chan struct{})
+		var running sync.WaitGroup
+		running.Add(2 * maxIdleWorkers)
+		for range 2 * maxIdleWorkers {
+			serve(func() { running.Done(); <-release })
+		}
+		running.Wait()
+		if n := idle(); n != 0 {
+			t.Errorf("%d workers wait while all should be at work", n)
+		}
+		serve(func() { panic("a handler's") })
+		if n := idle(); n != 1 {
+			t.Errorf("%d workers wait after a panic, want 1", n)
+		}
+		close(release)
+		if n := idle(); n != maxIdleWorkers {
+			t.Errorf("%d workers wait, want %d", n, maxIdleWorkers)
+		}
+		time.Sleep(2*workerTrimInterval + 1)
+		if n := idle(); n != 0 {
+			t.Errorf("%d workers wait after two intervals without a stream", n)
+		}
+		serve(func() {})
+		if n := idle(); n != 1 {
+			t.Errorf("%d workers wait, want 1", n)
+		}
+		w.Close()
+		serve(func() {})
+		if n := idle(); n != 0 {
+			t.Errorf("%d workers wait after Close", n)
+		}
+	})
+}
+
+// TestUnusedWorkersExit verifies that a worker exits after being unused for a
+// whole trim interval. The most recently idle worker is reused first and
+// therefore stays.
+func TestUnusedWorkersExit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w WorkerPool
+		defer w.Close()
+		c := newConn(nil, Options{}, false)
+		for i, step := range []struct{ streams, idle int }{{3, 3}, {2, 2}, {1, 1}, {1, 1}, {0, 0}, {2, 2}, {0, 0}} {
+			for range step.streams {
+				s := newStream(c, 1)
+				s.closeFlags.Store(closedBoth)
+				w.start(handlerJob{stream: s, resume: func() { time.Sleep(time.Millisecond) }})
+			}
+			time.Sleep(workerTrimInterval + 2*time.Millisecond)
+			w.mu.Lock()
+			if len(w.idle) != step.idle || w.trimScheduled != (step.idle > 0) {
+				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle,
+					w.trimScheduled)
+			}
+			w.mu.Unlock()
+		}
+	})
+}

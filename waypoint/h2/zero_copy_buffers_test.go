@@ -1,0 +1,152 @@
+package h2
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// TestGatherBuffersPreservesBytes verifies that gatherBuffers returns its input
+// bytes in order, and that a run of full blocks is split into whole TLS
+// records.
+func TestGatherBuffersPreservesBytes(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
+	for range 200 {
+		var b, want []byte
+		var blocks []queuedBlock
+		between := func(n int) {
+			for range n {
+				b = append(b, byte(r.Uint32()))
+			}
+			want = append(want, b[len(b)-n:]...)
+		}
+		for range r.IntN(12) {
+			between([]int{frameHeaderLen, 30, 3000, frameHeaderLen, 0}[r.IntN(5)])
+			c := newChunk(largeChunkSize)
+			if c.writePos += minZeroCopyBytes + r.IntN(len(c.freeSpace())-minZeroCopyBytes+1); r.IntN(3) > 0 {
+				// With the preceding bytes, a full block exceeds one record, so
+				// its remainder moves into the next block's headroom.
+				c.writePos = len(c.buf)
+			}
+			c.readPos += r.IntN(2) * r.IntN(100) // some blocks are partly read
+			for i := range c.Bytes() {
+				c.Bytes()[i] = byte(r.Uint32())
+			}
+			want = append(want, c.Bytes()...)
+			blocks = append(blocks, queuedBlock{len(b), c})
+		}
+		between(r.IntN(2) * 17)
+		if got := bytes.Join(gatherBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
+			t.Fatalf("%d blocks: the bytes have changed", len(blocks))
+		}
+	}
+
+	var b []byte
+	var blocks []queuedBlock
+	for range 8 {
+		c := newChunk(largeChunkSize)
+		c.writePos = len(c.buf)
+		b = appendFrameHeader(b, c.len(), frameData, 0, 1)
+		blocks = append(blocks, queuedBlock{len(b), c})
+	}
+	bufs := gatherBuffers(nil, b, blocks)
+	for i, p := range bufs {
+		if whole := len(p)%tlsRecordSize == 0; whole == (i == len(bufs)-1) {
+			t.Errorf("piece %d of %d has %d bytes", i+1, len(bufs), len(p))
+		}
+	}
+}
+
+// TestQueuePopsWholeChunks verifies that popChunk returns a chunk entirely or
+// not at all, including the remainder of a partly read chunk.
+func TestQueuePopsWholeChunks(t *testing.T) {
+	var q chunkQueue
+	text := bytes.Repeat([]byte("0123456789"), 3000)
+	q.push(text[:20000])
+	c := newChunk(largeChunkSize)
+	c.writePos += copy(c.freeSpace(), text[20000:])
+	q.pushChunk(c)
+	if q.size != len(text) {
+		t.Fatal(q.size)
+	}
+	got := make([]byte, 5)
+	got = got[:q.pop(got)]
+	if q.popChunk(100) != nil {
+		t.Error("a block beyond the limit")
+	}
+	for q.size > 0 {
+		k := q.popChunk(1 << 20)
+		got = append(got, k.Bytes()...)
+		k.Free()
+	}
+	if !bytes.Equal(got, text) || q.head != nil || q.tail != nil || q.popChunk(1) != nil {
+		t.Errorf("%d bytes, %v", len(got), q)
+	}
+}
+
+// TestGatherBuffersHeadroomBoundary verifies that a block's partial record and
+// the bytes that follow it are copied into the next block's headroom if they
+// fit exactly, but not if they are one byte longer.
+func TestGatherBuffersHeadroomBoundary(t *testing.T) {
+	for _, c := range []struct {
+		beyond, between, trailing int
+		want                      []int
+	}{
+		{1, chunkHeadroom - 1, 0, []int{tlsRecordSize, tlsRecordSize, chunkHeadroom}},
+		{1, chunkHeadroom, 1, []int{tlsRecordSize, 1, chunkHeadroom, tlsRecordSize, 1}},
+		{0, chunkHeadroom + 1, 0, []int{tlsRecordSize, chunkHeadroom + 1, tlsRecordSize}},
+		{0, 1, 0, []int{tlsRecordSize, tlsRecordSize, 1}},
+	} {
+		first, second := newChunk(largeChunkSize), newChunk(largeChunkSize)
+		first.writePos, second.writePos = len(first.buf), len(second.buf)
+		var got []int
+		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
+			[]queuedBlock{{c.beyond, first}, {c.beyond + c.between, second}}) {
+			got = append(got, len(p))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%+v: %d", c, got)
+		}
+	}
+}
+
+// TestOutputBufferGrowsBySizeClass verifies that the output buffer moves to a
+// larger size class when necessary and keeps its contents.
+func TestOutputBufferGrowsBySizeClass(t *testing.T) {
+	var o frameWriter
+	o.init(nil)
+	_, _ = o.Write([]byte("x"))
+	largest := outputBufferSizes[len(outputBufferSizes)-1]
+	for _, c := range []struct{ more, size int }{
+		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
+	} {
+		if o.reserveBufferSpace(c.more); cap(o.buf.b) != c.size || string(o.buf.b) != "x" {
+			t.Errorf("room for %d more: %q in %d bytes, want %d", c.more, o.buf.b, cap(o.buf.b), c.size)
+		}
+	}
+}
+
+// TestOutputDropsWrittenBlocks verifies that the output keeps no reference to a
+// block after writing it, because another connection may reuse the block.
+func TestOutputDropsWrittenBlocks(t *testing.T) {
+	w := newMemoryTransport(func([]byte) {}, nil)
+	var o frameWriter
+	o.init(w)
+	c := newChunk(largeChunkSize)
+	c.writePos += minZeroCopyBytes
+	blocks := []queuedBlock{{1, c}}
+	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil || blocks[0].chunk != nil ||
+		o.writeSlices[0] != nil {
+		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil,
+			o.writeSlices[0] != nil)
+	}
+}
+
+// TestNotReadyIsTemporary verifies that ErrNotReady is a temporary timeout,
+// because crypto/tls can continue reading only after such an error.
+func TestNotReadyIsTemporary(t *testing.T) {
+	if e := (notReadyError{}); !e.Timeout() || !e.Temporary() {
+		t.Error(e)
+	}
+}

@@ -1,0 +1,219 @@
+package hbone
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"hash"
+	"io"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// startRelay starts a proxy that forwards every stream, block by block, to an
+// echo server. It returns a client connection to the proxy and the proxy's
+// budget.
+func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
+	budget = h2.NewBudget(64 << 20)
+	quiet := slog.New(slog.DiscardHandler)
+	run := func(c *h2.Conn) *h2.Conn {
+		go func() { _ = c.Serve() }()
+		t.Cleanup(func() { c.Close(nil) })
+		return c
+	}
+	backendEnd, proxyOut := newTLSPair(t)
+	run(h2.NewServer(backendEnd, h2.Options{Logger: quiet}, func(s *h2.Stream) {
+		var h message.Head
+		if _, err := s.ReadHead(&h); err != nil {
+			return
+		}
+		if s.WriteHead(&message.Head{Status: 200}, false) == nil {
+			_, _ = io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{s})
+			_ = s.CloseWrite(nil)
+		}
+	}))
+	out := run(h2.NewClient(proxyOut, h2.Options{Budget: budget, Logger: quiet}))
+	proxyIn, clientEnd := newTLSPair(t)
+	run(h2.NewServer(proxyIn, h2.Options{Budget: budget, Logger: quiet}, func(down *h2.Stream) {
+		var h message.Head
+		if _, err := down.ReadHead(&h); err != nil {
+			return
+		}
+		up, err := out.Open()
+		for errors.Is(err, h2.ErrOutputBlocked) {
+			time.Sleep(time.Millisecond)
+			up, err = out.Open()
+		}
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer up.Reset(message.Cancel)
+		if up.WriteHead(&h, false) != nil {
+			return
+		}
+		if _, err := up.ReadHead(&h); err != nil || down.WriteHead(&h, false) != nil {
+			return
+		}
+		var both sync.WaitGroup
+		both.Go(func() { copyBlocksAndReads(up.Tunnel(), down.Tunnel()) })
+		copyBlocksAndReads(down.Tunnel(), up.Tunnel())
+		both.Wait()
+	}))
+	return run(h2.NewClient(clientEnd, o)), budget
+}
+
+// copyMixed copies from src to dst, mostly in blocks and occasionally with
+// Read.
+func copyBlocksAndReads(dst, src message.Conn) {
+	buf := make([]byte, 1000)
+	for i := 0; ; i++ {
+		if i%7 != 0 {
+			b, err := src.(message.BlockReader).ReadBlock(math.MaxInt64)
+			if b != nil {
+				if message.WriteBlock(dst, b) != nil {
+					src.Reset(message.Cancel)
+					return
+				}
+				continue
+			}
+			_ = err // Read reports the error again
+		}
+		n, err := src.Read(buf)
+		if n > 0 {
+			if _, err := dst.Write(buf[:n]); err != nil {
+				src.Reset(message.Cancel)
+				return
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			_ = dst.CloseWrite()
+			return
+		}
+		if err != nil {
+			dst.Reset(message.Cancel)
+			return
+		}
+	}
+}
+
+// TestRelayedBlocksArriveIntact verifies that bodies arrive intact through a
+// proxy that forwards blocks, for all write sizes and while other streams are
+// being reset.
+func TestRelayedBlocksArriveIntact(t *testing.T) {
+	client, budget := startRelay(t, h2.Options{MaxFrameSize: 1 << 20})
+	const streams, size = 12, 3 << 20
+	var all sync.WaitGroup
+	for i := range streams {
+		s, err := client.Open()
+		// Earlier bodies are blocking the output. A pool would use another
+		// connection.
+		for errors.Is(err, h2.ErrOutputBlocked) {
+			time.Sleep(time.Millisecond)
+			s, err = client.Open()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Go(func() {
+			r := rand.New(rand.NewPCG(1, uint64(i))) // fixed seed
+			if err := s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:1"}, false); err != nil {
+				t.Error(err)
+				return
+			}
+			var h message.Head
+			if _, err := s.ReadHead(&h); err != nil {
+				t.Error(err)
+				return
+			}
+			aborted := i%4 == 3
+			sent, got := sha256.New(), sha256.New()
+			all.Go(func() { writeRandomChunks(s, r, size, sent) })
+			n, err := io.CopyN(got, struct{ io.Reader }{s}, size/2)
+			if err != nil || aborted {
+				s.Reset(message.Cancel)
+				if err != nil {
+					t.Error(i, n, err)
+				}
+				return
+			}
+			m, err := io.Copy(got, struct{ io.Reader }{s})
+			if err != nil || n+m != size || !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
+				t.Errorf("stream %d: %d bytes, %v", i, n+m, err)
+			}
+		})
+	}
+	all.Wait()
+	for end := time.Now().Add(5 * time.Second); budget.QueuedBytes() != 0 ||
+		budget.Grown() != 0; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("left in the budget: %d queued, %d grown", budget.QueuedBytes(), budget.Grown())
+		}
+	}
+}
+
+// writeRandomChunks writes size random bytes to s in chunks of varying length,
+// and adds them to sum.
+func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
+	buf := make([]byte, 100_000)
+	for i := range buf {
+		buf[i] = byte(r.Uint32())
+	}
+	for size > 0 {
+		n := min(size, 1+r.IntN([]int{10, 20_000, len(buf)}[r.IntN(3)]))
+		from := r.IntN(len(buf) - n + 1)
+		sum.Write(buf[from : from+n])
+		if _, err := s.Write(buf[from : from+n]); err != nil {
+			return // the stream was reset
+		}
+		size -= n
+	}
+	_ = s.CloseWrite(nil)
+}
+
+// TestReadReady verifies that ReadReady does not block, and loses no data for
+// the next Read.
+func TestReadReady(t *testing.T) {
+	server, client := newTLSPair(t)
+	buf := make([]byte, 100)
+	if n, err := client.ReadReady(buf); n != 0 || !errors.Is(err, h2.ErrNotReady) {
+		t.Fatal(n, err)
+	}
+	if _, err := server.Write([]byte("hello")); err != nil {
+		t.Fatal(err)
+	}
+	got := 0
+	for end := time.Now().Add(5 * time.Second); got < 5 && time.Now().Before(end); {
+		n, err := client.ReadReady(buf[got:])
+		if err != nil && !errors.Is(err, h2.ErrNotReady) {
+			t.Fatal(err)
+		}
+		got += n
+	}
+	if string(buf[:got]) != "hello" {
+		t.Fatalf("%q", buf[:got])
+	}
+	if _, err := server.WriteBuffers([][]byte{[]byte("wor"), nil, []byte("ld")}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadFull(client, buf[:5]); err != nil || string(buf[:5]) != "world" {
+		t.Fatalf("%q, %v", buf[:5], err)
+	}
+	_ = server.Close()
+	for end := time.Now().Add(5 * time.Second); ; {
+		_, err := client.ReadReady(buf)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if !errors.Is(err, h2.ErrNotReady) || time.Now().After(end) {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package history
+
+import (
+	"math"
+	"math/bits"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// The latency histogram has four buckets per power of two, from 1 µs to 71
+// minutes.
+const (
+	bucketsPerOctave  = 4
+	numLatencyBuckets = 31 * bucketsPerOctave
+)
+
+// A Handle caches the counters of a filter chain's Service, which saves a map
+// lookup per request. The zero value is ready to use.
+type ServiceHandle struct {
+	service atomic.Pointer[serviceCounters]
+}
+
+// service holds the current counters and the past points of one Service. The
+// Recorder's mutex guards the fields that are not atomic.
+type serviceCounters struct {
+	// retired is set when the Recorder drops the Service.
+	retired atomic.Bool
+
+	// Each record increments exactly one counter. The first index is 1 for
+	// errors.
+	requestLatencyBuckets [2][numLatencyBuckets]atomic.Uint32
+	sessions              [2]atomic.Uint32
+	denied                atomic.Uint32
+
+	pointRing         [PointsPerSeries]Point
+	sampleCount       int // points appended so far
+	idleSampleCount   int // consecutive points without traffic
+	configChangeTimes []time.Time
+}
+
+func (s *serviceCounters) countRecord(r *telemetry.Record) {
+	if r.Denied() {
+		s.denied.Add(1)
+		return
+	}
+	failed := 0
+	if r.Failed() {
+		failed = 1
+	}
+	if r.Protocol == "" {
+		s.sessions[failed].Add(1)
+		return
+	}
+	duration, _ := r.Duration.Get()
+	s.requestLatencyBuckets[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
+}
+
+// bucketOf returns the bucket for a duration in microseconds.
+func latencyBucketOf(micros uint32) int {
+	shift := max(bits.Len32(micros)-3, 0)
+	return shift*bucketsPerOctave + int(micros>>shift)
+}
+
+// upperBound returns the longest duration in a bucket, in microseconds.
+func bucketUpperBound(bucket int) uint32 {
+	shift := max(bucket/bucketsPerOctave-1, 0)
+	return uint32(uint64(bucket-shift*bucketsPerOctave+1)<<shift - 1)
+}
+
+// sample appends a point and resets the counters.
+func (s *serviceCounters) appendPointAndReset() {
+	p := Point{Denied: s.denied.Swap(0), Errors: s.sessions[1].Swap(0)}
+	p.Requests = p.Denied + p.Errors + s.sessions[0].Swap(0)
+
+	var histogram [numLatencyBuckets]uint32
+	var total uint32
+	for i := range histogram {
+		failed := s.requestLatencyBuckets[1][i].Swap(0)
+		histogram[i] = failed + s.requestLatencyBuckets[0][i].Swap(0)
+		p.Errors += failed
+		total += histogram[i]
+	}
+	p.Requests += total
+	// Skip the slowest 1% of the requests.
+	for i, slower := numLatencyBuckets-1, uint32(0); i >= 0 && total > 0; i-- {
+		if slower += histogram[i]; slower > total/100 {
+			p.P99 = max(bucketUpperBound(i), 1)
+			break
+		}
+	}
+
+	s.pointRing[s.sampleCount%PointsPerSeries] = p
+	s.sampleCount++
+	if s.idleSampleCount++; p.Requests > 0 {
+		s.idleSampleCount = 0
+	}
+}
+
+// points returns a copy of the points in chronological order.
+func (s *serviceCounters) points() []Point {
+	points := make([]Point, 0, min(s.sampleCount, PointsPerSeries))
+	for i := max(s.sampleCount-PointsPerSeries, 0); i < s.sampleCount; i++ {
+		points = append(points, s.pointRing[i%PointsPerSeries])
+	}
+	return points
+}

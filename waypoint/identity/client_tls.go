@@ -1,0 +1,118 @@
+package identity
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"slices"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+)
+
+// ConnectionOptions holds the upstream TLS settings that are known only when a
+// connection is opened.
+type ConnectionOptions struct {
+	// HostName is the endpoint's host name. It is used as the SNI if the
+	// context sets auto_host_sni.
+	HostName string
+	// SNI, if not empty, overrides the context's sni field. It implements
+	// auto_sni of the HTTP protocol options.
+	SNI string
+	// VerifyHosts, if not empty, requires the server's certificate to be valid
+	// for one of these hosts, in addition to the context's own checks. It
+	// implements auto_san_validation of the HTTP protocol options.
+	VerifyHosts []string
+}
+
+// A ClientContext is a compiled UpstreamTlsContext. It creates the TLS
+// configuration for connections to endpoints.
+type ClientContext struct {
+	commonTLSContext
+	sni         string
+	autoHostSNI bool
+	verifySNI   bool
+}
+
+// ClientTLS compiles an UpstreamTlsContext. If ctx is rejected, the error names
+// the offending field. As in Envoy, the server is not verified if ctx has no
+// validation context.
+func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
+	base, err := s.compileCommonContext(ctx, ctx.GetCommonTlsContext(), false)
+	if err != nil {
+		return nil, err
+	}
+	c := &ClientContext{
+		commonTLSContext: *base, sni: ctx.GetSni(),
+		autoHostSNI: ctx.GetAutoHostSni(), verifySNI: ctx.GetAutoSniSanValidation(),
+	}
+	if c.validation == nil && c.verifySNI {
+		return nil, fieldErrorf("auto_sni_san_validation",
+			"requires a validation context with trusted_ca, because names in an unverified certificate "+
+				"cannot be trusted")
+	}
+	return c, nil
+}
+
+// Config returns the TLS configuration for a connection with the options o. The
+// result may be reused for connections with equal options, because each
+// handshake looks up the current certificate and trust bundle. Call
+// [ClientContext.Ready] before dialing to find out why a secret is missing.
+func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
+	cfg := c.params.baseConfig(c.alpn)
+	cfg.ServerName = c.sni
+	if c.autoHostSNI && o.HostName != "" {
+		cfg.ServerName = o.HostName
+	}
+	if o.SNI != "" {
+		cfg.ServerName = o.SNI
+	}
+	sni, extra := cfg.ServerName, slices.Clone(o.VerifyHosts)
+	// crypto/tls can verify a chain only together with a host name, which mesh
+	// certificates do not have. InsecureSkipVerify disables that check.
+	// VerifyConnection is still called for every connection and performs the
+	// whole verification.
+	cfg.InsecureSkipVerify = true // replaced by VerifyConnection
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(&cs, sni, extra) }
+	if len(c.certs) > 0 {
+		cfg.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			// Ignore the list of acceptable CAs, as Envoy does. It may be out
+			// of date during a root rotation.
+			anyCA := *req
+			anyCA.AcceptableCAs = nil
+			return c.selectCertificate(anyCA.SupportsCertificate)
+		}
+	}
+	return cfg
+}
+
+func (c *ClientContext) verify(cs *tls.ConnectionState, sni string, extra []string) error {
+	// Fail on a missing client certificate even if the server did not request
+	// one.
+	if err := c.Ready(); err != nil {
+		return err
+	}
+	if err := c.params.checkNegotiated(cs); err != nil {
+		return err
+	}
+	if c.validation == nil {
+		if len(extra) > 0 {
+			return errors.New("auto_san_validation requires a validation context with trusted_ca")
+		}
+		return nil
+	}
+	if len(cs.PeerCertificates) == 0 {
+		return &VerifyError{Stage: "no certificate", Err: errors.New("the server sent none")}
+	}
+	v, err := c.validation.load()
+	if err != nil {
+		return err
+	}
+	var hosts []string
+	if c.verifySNI && sni != "" {
+		hosts = []string{sni}
+	}
+	if (len(hosts) > 0 || len(extra) > 0) && v.anchors == nil {
+		return errors.New("names cannot be verified without trusted_ca")
+	}
+	return v.verifyPeer(cs.PeerCertificates, x509.ExtKeyUsageServerAuth, c.store.now(), hosts, extra)
+}

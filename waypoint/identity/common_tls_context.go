@@ -1,0 +1,238 @@
+package identity
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	"google.golang.org/protobuf/proto"
+)
+
+// A commonContext is a compiled CommonTlsContext. It is the part that
+// [ServerContext] and [ClientContext] share.
+type commonTLSContext struct {
+	store  *Store
+	params tlsParams
+	alpn   []string
+	// certs holds the local certificates. An inline certificate gets an entry
+	// that belongs to no store.
+	certs      []*secretEntry
+	validation *verifierSource // nil if peers are not verified
+}
+
+func (e *secretEntry) certificate() (*tls.Certificate, error) {
+	sec, err := e.load()
+	if err != nil {
+		return nil, err
+	}
+	if sec.certificate == nil {
+		return nil, fmt.Errorf("secret %q is not a certificate", e.name)
+	}
+	return sec.certificate, nil
+}
+
+// A verifierSource provides the current verifier of a TLS context. If the
+// context refers to a secret, its default validation context is merged with the
+// secret's current version. As in Envoy, the secret's scalar fields take
+// precedence and lists are concatenated.
+type verifierSource struct {
+	rootDir        string
+	fieldPath      string
+	defaultContext *tlsv3.CertificateValidationContext
+	staticVerifier *peerVerifier // set if the context refers to no secret
+	secretEntry    *secretEntry
+	cache          atomic.Pointer[mergedVerifier]
+}
+
+type mergedVerifier struct {
+	source   *secret
+	verifier *peerVerifier
+	err      error
+}
+
+func (r *verifierSource) load() (*peerVerifier, error) {
+	if r.secretEntry == nil {
+		return r.staticVerifier, nil
+	}
+	sec, err := r.secretEntry.load()
+	if err != nil {
+		return nil, err
+	}
+	if c := r.cache.Load(); c != nil && c.source == sec {
+		return c.verifier, c.err
+	}
+	// Concurrent handshakes may both compile the verifier. Their results are
+	// equal.
+	m := &mergedVerifier{source: sec}
+	m.verifier, m.err = r.mergeSecret(sec)
+	r.cache.Store(m)
+	return m.verifier, m.err
+}
+
+func (r *verifierSource) mergeSecret(sec *secret) (*peerVerifier, error) {
+	if sec.validation == nil {
+		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
+	}
+	merged := &tlsv3.CertificateValidationContext{}
+	proto.Merge(merged, r.defaultContext)
+	proto.Merge(merged, sec.validation)
+	v, err := newVerifier(r.rootDir, r.fieldPath, merged)
+	if err != nil {
+		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
+	}
+	v.domainRoots = sec.domainRoots
+	if !v.hasCAOrPin() {
+		// The context refers to this secret in order to verify peers, so it
+		// must not accept all of them.
+		return nil, fmt.Errorf("secret %q has no trusted CA", sec.Name)
+	}
+	return v, nil
+}
+
+const commonFieldPath = "common_tls_context"
+
+// compileCommon compiles ctx and marks the secrets that it refers to as
+// required. outer is the upstream or downstream context that contains ctx, and
+// is checked for unsupported fields.
+func (s *Store) compileCommonContext(outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool) (*commonTLSContext, error) {
+	if err := checkSupportedFields(outer); err != nil {
+		return nil, err
+	}
+	c := &commonTLSContext{store: s, alpn: slices.Clone(ctx.GetAlpnProtocols())}
+	var err error
+	if c.params, err = compileTLSParams(ctx.GetTlsParams(), server); err != nil {
+		return nil, err
+	}
+	for i, tc := range ctx.GetTlsCertificates() {
+		pair, _, err := parseTLSCertificate(s.rootDir, fmt.Sprintf("%s.tls_certificates[%d]", commonFieldPath, i), tc)
+		if err != nil {
+			return nil, err
+		}
+		e := &secretEntry{}
+		e.current.Store(&secret{certificate: pair})
+		c.certs = append(c.certs, e)
+	}
+	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
+		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonFieldPath, i),
+			sds)
+		if err != nil {
+			return nil, err
+		}
+		c.certs = append(c.certs, e)
+	}
+	if c.validation, err = c.compileValidation(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *commonTLSContext) requireSecret(path string, sds *tlsv3.SdsSecretConfig) (*secretEntry, error) {
+	if sds.GetName() == "" {
+		return nil, fieldErrorf(path, "must not be empty")
+	}
+	return c.store.getOrCreateEntry(sds.GetName(), true), nil
+}
+
+func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*verifierSource, error) {
+	ref := &verifierSource{rootDir: c.store.rootDir}
+	var sds *tlsv3.SdsSecretConfig
+	switch t := ctx.GetValidationContextType().(type) {
+	case nil:
+		return nil, nil
+	case *tlsv3.CommonTlsContext_ValidationContext:
+		ref.fieldPath, ref.defaultContext = commonFieldPath+".validation_context", t.ValidationContext
+	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
+		ref.fieldPath, sds = commonFieldPath+".validation_context_sds_secret_config", t.ValidationContextSdsSecretConfig
+	case *tlsv3.CommonTlsContext_CombinedValidationContext:
+		ref.fieldPath = commonFieldPath + ".combined_validation_context.default_validation_context"
+		ref.defaultContext = t.CombinedValidationContext.GetDefaultValidationContext()
+		sds = t.CombinedValidationContext.GetValidationContextSdsSecretConfig()
+		if sds == nil {
+			return nil, fieldErrorf(commonFieldPath+".combined_validation_context.validation_context_sds_secret_config",
+				"is missing")
+		}
+	default:
+		return nil, fieldErrorf(commonFieldPath+".validation_context_type", "%T is not supported", t)
+	}
+	if sds != nil {
+		e, err := c.requireSecret(ref.fieldPath+".name", sds)
+		if err != nil {
+			return nil, err
+		}
+		ref.secretEntry = e
+		return ref, ref.checkDefaultContext()
+	}
+	var err error
+	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultContext); err != nil {
+		return nil, err
+	}
+	if !ref.staticVerifier.hasCAOrPin() {
+		return nil, nil
+	}
+	return ref, nil
+}
+
+// checkDefaultContext compiles the default validation context without its
+// secret, so that an invalid matcher is rejected when the configuration arrives
+// instead of at the first handshake. Only the trusted CA may be missing at this
+// point.
+func (r *verifierSource) checkDefaultContext() error {
+	if r.defaultContext == nil {
+		return nil
+	}
+	probe := proto.Clone(r.defaultContext).(*tlsv3.CertificateValidationContext)
+	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
+	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
+	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
+		return err
+	}
+	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaultContext)
+}
+
+// Ready returns nil if all secrets of the context are available. Otherwise it
+// returns the errors of the unavailable secrets. All handshakes with the
+// context fail until it is ready.
+func (c *commonTLSContext) Ready() error {
+	var errs []error
+	for _, cert := range c.certs {
+		_, err := cert.certificate()
+		errs = append(errs, err)
+	}
+	if c.validation != nil {
+		_, err := c.validation.load()
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// selectCertificate returns the first local certificate for which supports
+// returns nil. If the peer supports none of them, it returns the first
+// certificate.
+func (c *commonTLSContext) selectCertificate(supports func(*tls.Certificate) error) (first *tls.Certificate, err error) {
+	for _, e := range c.certs {
+		cert, err := e.certificate()
+		if err != nil {
+			return nil, err
+		}
+		if len(c.certs) == 1 || supports(cert) == nil {
+			return cert, nil
+		}
+		if first == nil {
+			first = cert
+		}
+	}
+	return first, nil
+}
+
+// Peer returns the identity of the peer in cs, which must be the state of a
+// completed handshake that used this context.
+func (c *commonTLSContext) Peer(cs *tls.ConnectionState) Peer {
+	var local *tls.Certificate
+	if len(c.certs) > 0 {
+		local, _ = c.certs[0].certificate() // on error, the local name stays empty
+	}
+	return peerFromState(cs, local)
+}

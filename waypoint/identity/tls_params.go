@@ -1,0 +1,172 @@
+package identity
+
+import (
+	"crypto/tls"
+	"fmt"
+	"slices"
+	"strings"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+)
+
+// tlsParams is a compiled TlsParameters message.
+type tlsParams struct {
+	minVersion, maxVersion uint16
+	// cipherSuites applies only up to TLS 1.2. The TLS 1.3 suites of crypto/tls
+	// are not configurable.
+	cipherSuites []uint16
+	curves       []tls.CurveID
+	// allowedSuites, if set, lists the suites that may be negotiated. A
+	// connection with any other suite is closed.
+	allowedSuites []uint16
+}
+
+// defaultCurves omits X25519MLKEM768, which Go prefers by default. ztunnel
+// supports that curve but sends no key share for it, so selecting it costs each
+// new connection a HelloRetryRequest round trip. Listing the curve in
+// ecdh_curves enables it.
+var defaultCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
+
+var curvesByName = map[string]tls.CurveID{
+	"X25519": tls.X25519, "P-256": tls.CurveP256, "P-384": tls.CurveP384, "P-521": tls.CurveP521,
+	"X25519MLKEM768": tls.X25519MLKEM768,
+}
+
+// suitesByName maps OpenSSL cipher names to the suites that both Envoy and Go
+// support. It omits suites without forward secrecy, such as AES128-SHA, which
+// Go also disables.
+var cipherSuitesByName = map[string]uint16{
+	"ECDHE-ECDSA-AES128-GCM-SHA256": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+	"ECDHE-RSA-AES128-GCM-SHA256":   tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+	"ECDHE-ECDSA-AES256-GCM-SHA384": tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+	"ECDHE-RSA-AES256-GCM-SHA384":   tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+	"ECDHE-ECDSA-CHACHA20-POLY1305": tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+	"ECDHE-RSA-CHACHA20-POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+	"ECDHE-ECDSA-AES128-SHA":        tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA,
+	"ECDHE-RSA-AES128-SHA":          tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA,
+	"ECDHE-ECDSA-AES256-SHA":        tls.TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA,
+	"ECDHE-RSA-AES256-SHA":          tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA,
+}
+
+var aesGCMSuites = []uint16{
+	tls.TLS_AES_128_GCM_SHA256, tls.TLS_AES_256_GCM_SHA384,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+}
+
+const paramsFieldPath = "common_tls_context.tls_params"
+
+// compileParams compiles the tls_params of a server or client context. As in
+// Envoy, the default minimum version is TLS 1.2, and the default maximum is TLS
+// 1.3 for servers and TLS 1.2 for clients.
+func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
+	out := tlsParams{minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12, curves: defaultCurves}
+	if server {
+		out.maxVersion = tls.VersionTLS13
+	}
+	versions := map[tlsv3.TlsParameters_TlsProtocol]uint16{
+		tlsv3.TlsParameters_TLSv1_0: tls.VersionTLS10, tlsv3.TlsParameters_TLSv1_1: tls.VersionTLS11,
+		tlsv3.TlsParameters_TLSv1_2: tls.VersionTLS12, tlsv3.TlsParameters_TLSv1_3: tls.VersionTLS13,
+	}
+	if v, ok := versions[p.GetTlsMinimumProtocolVersion()]; ok {
+		out.minVersion = v
+		if v > out.maxVersion && p.GetTlsMaximumProtocolVersion() == tlsv3.TlsParameters_TLS_AUTO {
+			out.maxVersion = v
+		}
+	}
+	if v, ok := versions[p.GetTlsMaximumProtocolVersion()]; ok {
+		out.maxVersion = v
+	}
+	if out.minVersion > out.maxVersion {
+		return out, fieldErrorf(paramsFieldPath, "minimum version %s is above the maximum %s",
+			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
+	}
+	if names := p.GetEcdhCurves(); len(names) > 0 {
+		if out.curves = lookupSupported(curvesByName, names); len(out.curves) == 0 {
+			return out, fieldErrorf(paramsFieldPath+".ecdh_curves", "none of %q is available", names)
+		}
+	}
+	// A "[A|B]" group means equal preference. Go treats the whole list that
+	// way, so the groups can be flattened.
+	if list := p.GetCipherSuites(); len(list) > 0 {
+		out.cipherSuites = lookupSupported(cipherSuitesByName,
+			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
+		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
+			return out, fieldErrorf(paramsFieldPath+".cipher_suites", "none of %q is available", list)
+		}
+	}
+	for _, policy := range p.GetCompliancePolicies() {
+		if err := out.applyCompliancePolicy(policy); err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}
+
+// lookupSupported returns the values in all for the given names. Unsupported
+// names are skipped, so they are not offered in handshakes.
+func lookupSupported[T any](all map[string]T, names []string) (out []T) {
+	for _, name := range names {
+		if id, ok := all[name]; ok {
+			out = append(out, id)
+		}
+	}
+	return out
+}
+
+// applyCompliancePolicy restricts the parameters to FIPS_202205, the only
+// supported policy. The policy is SP 800-52 Rev. 2 as Envoy and BoringSSL
+// interpret it: TLS 1.2 and 1.3, AES-GCM with ECDHE, and the curves P-256 and
+// P-384.
+//
+// crypto/tls cannot disable ChaCha20 in TLS 1.3, so a connection that
+// negotiates it is closed after the handshake.
+func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
+	const path = paramsFieldPath + ".compliance_policies"
+	if policy != tlsv3.TlsParameters_FIPS_202205 {
+		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
+	}
+	o.minVersion = max(o.minVersion, tls.VersionTLS12)
+	o.allowedSuites = aesGCMSuites
+	if len(o.cipherSuites) == 0 {
+		o.cipherSuites = aesGCMSuites[2:]
+	}
+	o.cipherSuites = slices.DeleteFunc(slices.Clone(o.cipherSuites), func(id uint16) bool {
+		return !slices.Contains(aesGCMSuites, id)
+	})
+	o.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
+	if o.minVersion > o.maxVersion {
+		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.maxVersion))
+	}
+	return nil
+}
+
+// baseConfig returns a tls.Config with the settings that servers and clients
+// share, and with the given ALPN protocols.
+func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
+	return &tls.Config{
+		MinVersion:       o.minVersion,
+		MaxVersion:       o.maxVersion,
+		CipherSuites:     o.cipherSuites,
+		CurvePreferences: o.curves,
+		NextProtos:       slices.Clone(alpn),
+		// Disable session resumption, so that every connection presents its
+		// certificate and withdrawn trust is not carried over. ztunnel does not
+		// use resumption.
+		SessionTicketsDisabled: true,
+		// Small initial records speed up a browser's first paint. In a mesh,
+		// they only add system calls.
+		DynamicRecordSizingDisabled: true,
+	}
+}
+
+// checkNegotiated returns an error if cs uses a cipher suite that the
+// compliance policy forbids. crypto/tls cannot be configured to avoid all such
+// suites.
+func (o *tlsParams) checkNegotiated(cs *tls.ConnectionState) error {
+	if len(o.allowedSuites) > 0 && !slices.Contains(o.allowedSuites, cs.CipherSuite) {
+		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",
+			tls.CipherSuiteName(cs.CipherSuite))
+	}
+	return nil
+}

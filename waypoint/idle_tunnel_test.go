@@ -1,0 +1,158 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// TestIdleTunnelsHoldNoGoroutine verifies that idle tunnels release their
+// goroutines and still serve the next request.
+func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	const n = 50
+	var clients []*http.Client
+	for range n {
+		clients = append(clients, c.http1Client(httpServiceAddr))
+	}
+	// In a slow round, the first tunnels are parked before the last one gets
+	// its request.
+	testutil.Eventually(t, "a goroutine in each tunnel", func() error {
+		for _, h := range clients {
+			if s, _ := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+				t.Fatal(s)
+			}
+		}
+		if got := countHTTP1Goroutines(); got != n {
+			return fmt.Errorf("%d goroutines wait for requests in %d tunnels", got, n)
+		}
+		return nil
+	})
+	waitUntilTunnelsParked(t)
+	for round := range 3 {
+		for _, h := range clients {
+			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 ||
+				!strings.HasPrefix(body, "Hello") {
+				t.Fatalf("round %d: %d %q", round, s, body)
+			}
+		}
+		if round == 1 {
+			waitUntilTunnelsParked(t)
+		}
+	}
+}
+
+// TestParkedTunnelsKeepState verifies that a tunnel keeps its state although
+// its codec is released while it is parked. The connection's limits, its
+// request count and partially received headers must survive.
+func TestParkedTunnelsKeepState(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHelloPods()
+	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
+			MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5),
+		}
+	}))
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	const begun = "GET /hello HTTP/1.1\r\nHost: a\r\n"
+	cases := []struct {
+		before, after string
+		status        int
+		conn          net.Conn
+		in            *bufio.Reader
+	}{
+		{after: begun + "\r\n", status: 200},
+		{before: begun, after: "\r\n", status: 200},
+		{after: begun + strings.Repeat("a: b\r\n", 6) + "\r\n", status: 431},
+	}
+	send := func(i int, text string) (status int, last bool) {
+		fmt.Fprint(cases[i].conn, text)
+		resp, err := http.ReadResponse(cases[i].in, nil)
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
+		return resp.StatusCode, resp.Close
+	}
+	for i := range cases {
+		conn, err := c.openTunnel(httpServiceAddr)
+		testutil.NoError(t, err)
+		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
+		if status, last := send(i, begun+"\r\n"); status != 200 || last {
+			t.Fatalf("the first request: %d, last %t", status, last)
+		}
+		fmt.Fprint(conn, cases[i].before)
+	}
+	waitUntilTunnelsParked(t)
+	for i, c := range cases {
+		if status, last := send(i, c.after); status != c.status || !last {
+			t.Errorf("%q, then %q: %d, last %t; want %d, and the last", c.before, c.after, status, last, c.status)
+		}
+	}
+}
+
+// countHTTP1Goroutines returns the number of goroutines in this process that
+// are waiting for HTTP/1.1 requests in tunnels.
+func countHTTP1Goroutines() int {
+	buf := make([]byte, 16<<20)
+	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
+}
+
+// waitUntilAllParked waits until no tunnel holds a goroutine.
+func waitUntilTunnelsParked(t *testing.T) {
+	t.Helper()
+	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
+		if got := countHTTP1Goroutines(); got != 0 {
+			return fmt.Errorf("%d are still there", got)
+		}
+		return nil
+	})
+}
+
+// TestParkedTunnelDetectsClose verifies that a parked tunnel ends when its
+// client disconnects, either gracefully or abruptly.
+func TestParkedTunnelDetectsClose(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHelloPods()
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	leave := []func(io.Closer){
+		func(conn io.Closer) { _ = conn.(interface{ CloseWrite() error }).CloseWrite() },
+		func(conn io.Closer) { _ = conn.Close() },
+	}
+	var conns []net.Conn
+	for range leave {
+		conn, err := c.openTunnel(httpServiceAddr)
+		testutil.NoError(t, err)
+		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
+		_, err = conn.Read(make([]byte, 1<<10))
+		testutil.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	waitUntilTunnelsParked(t)
+	for i, conn := range conns {
+		leave[i](conn)
+		testutil.Eventually(t, "the stream's end", func() error {
+			if n := c.conn.ActiveStreams(); n != len(conns)-1-i {
+				return fmt.Errorf("%d streams are open", n)
+			}
+			return nil
+		})
+	}
+}

@@ -1,0 +1,346 @@
+package waypoint_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
+	httpauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+const tcpServiceCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+
+// An authzCheckFunc is an ext_authz service that calls the function and then
+// allows the request.
+type authzCheckFunc func(ctx context.Context, r *authv3.AttributeContext_HttpRequest)
+
+func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.CheckResponse, error) {
+	f(ctx, q.GetAttributes().GetRequest().GetHttp())
+	return &authv3.CheckResponse{Status: &status.Status{}}, nil
+}
+
+// serveAuthorizer runs an authorization service behind the cluster
+// "authorizer".
+func (m *testMesh) serveAuthorizer(check authzCheckFunc) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.NoError(m.t, err)
+	server := grpc.NewServer()
+	authv3.RegisterAuthorizationServer(server, check)
+	go func() { _ = server.Serve(l) }()
+	m.t.Cleanup(server.Stop)
+	m.mapVirtualAddress("10.244.0.77:9000", l.Addr().String())
+	m.ads.setResource("authorizer", &clusterv3.Cluster{
+		Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
+		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
+	})
+}
+
+// extAuthzFilter returns an ext_authz filter configuration that calls the
+// cluster "authorizer".
+func extAuthzFilter() *httpauthzv3.ExtAuthz {
+	return &httpauthzv3.ExtAuthz{
+		TransportApiVersion: corev3.ApiVersion_V3,
+		Services: &httpauthzv3.ExtAuthz_GrpcService{GrpcService: &corev3.GrpcService{
+			Timeout: durationpb.New(600 * time.Second),
+			TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+				EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
+			},
+		}},
+	}
+}
+
+func luaScript(source string) *luav3.Lua {
+	return &luav3.Lua{
+		DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: source}},
+	}
+}
+
+// withUnrelatedRoute returns a listener edit that adds a route that no request
+// in these tests matches.
+func addUnrelatedRouteEdit() func(*listenerv3.Listener) {
+	return editHTTPManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
+}
+
+// denyTCP returns a listener edit that denies all connections to the TCP port.
+func denyTCPEdit(t *testing.T) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
+			return c.GetName() == tcpServiceCluster
+		})
+		denyConnectionsEdit(t)(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
+	}
+}
+
+// wantReset waits until reading from r fails.
+func waitForReadError(t *testing.T, r io.Reader) {
+	t.Helper()
+	failed := make(chan error, 1)
+	go func() { _, err := r.Read(make([]byte, 1)); failed <- err }()
+	select {
+	case err := <-failed:
+		if err == nil {
+			t.Error("read succeeded, want a reset")
+		}
+	case <-time.After(20 * time.Second):
+		t.Error("the stream is still open, want a reset")
+	}
+}
+
+// TestSentRequestKeepsItsResponse verifies that a push does not replace the
+// response to a request that was already forwarded, because the upstream may
+// have acted on the request. For example, a client that got a redirect instead
+// would place its order twice.
+func TestSentRequestKeepsItsResponse(t *testing.T) {
+	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
+		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
+	for name, edit := range map[string]func(*listenerv3.Listener){
+		"a redirect":    editHTTPManager(addRouteEdit("/hello/order", redirect)),
+		"a DENY policy": denyRequestsEdit(t, "/hello/order"),
+		"no route": editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			h.GetRouteConfig().VirtualHosts = nil
+		}),
+		"no Service":            removeServiceEdit(t),
+		"an unsupported filter": editHTTPManager(addHTTPFilterEdit(emptyTypedStruct("example.com.Filter"))),
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+			arrived, release := make(chan struct{}), make(chan struct{})
+			m.startHBONEPod(podV2IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				close(arrived)
+				<-release
+				fmt.Fprint(w, "ordered")
+			})))
+			m.setEndpoints(httpClusterName, podV2IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			go func() {
+				defer close(release)
+				<-arrived
+				m.pushAndWait(t, func() { m.editMainListener(edit) })
+				m.server.Recheck()
+			}()
+			status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "POST",
+				"http://helloworld/hello/order", "one piano")
+			if status != 200 || body != "ordered" {
+				t.Errorf("got %d %q, want the upstream's response", status, body)
+			}
+		})
+	}
+}
+
+// TestPushDuringAuthorization verifies that a push that arrives during an
+// ext_authz check applies to the request, and that the service is not called
+// again.
+func TestPushDuringAuthorization(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit func(*listenerv3.Listener)
+		want int
+	}{
+		"an unrelated route": {addUnrelatedRouteEdit(), 200},
+		"a DENY policy":      {denyRequestsEdit(t, "/hello/pay"), 403},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
+			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			var calls atomic.Int64
+			m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {
+				if calls.Add(1) == 1 {
+					m.pushAndWait(t, func() { m.editMainListener(c.edit) })
+				}
+			})
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "POST",
+				"http://helloworld/hello/pay", "signed")
+			if status != c.want || calls.Load() != 1 {
+				t.Errorf("got %d after %d calls to the service, want %d after 1", status, calls.Load(), c.want)
+			}
+		})
+	}
+}
+
+// TestDenyIsNotDelayedByHungService verifies that rechecking open streams after
+// a push calls no external service. A hung service therefore cannot delay a
+// DENY policy or reset a healthy stream.
+func TestDenyIsNotDelayedByHungService(t *testing.T) {
+	streams := 3000
+	if testing.Short() {
+		streams = 200
+	}
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.startHBONEPod(podV2IP, serveGreeter)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
+	var calls atomic.Int64
+	m.serveAuthorizer(func(ctx context.Context, _ *authv3.AttributeContext_HttpRequest) {
+		if calls.Add(1) > int64(streams) {
+			<-ctx.Done()
+		}
+	})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	var c *hboneClient
+	sockets := make([]echoStream, streams)
+	for i := range sockets {
+		if i%90 == 0 {
+			c = m.newHBONEClient("sleep")
+		}
+		sockets[i] = c.openWebSocket(t, fmt.Sprint("/hello/", i))
+	}
+	_, session, _ := readGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
+
+	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit()) })
+	start := time.Now()
+	m.editMainListener(denyTCPEdit(t), denyRequestsEdit(t, "/hello/0"))
+	waitForReadError(t, session)
+	waitForReadError(t, sockets[0].reader)
+	t.Logf("with %d open streams, the denied session and WebSocket were reset after %v", streams, time.Since(start))
+	for _, o := range sockets[1:] {
+		o.checkEcho(t)
+	}
+	if n := calls.Load(); n != int64(streams) {
+		t.Errorf("the service was called %d times for %d requests", n, streams)
+	}
+}
+
+// TestPerRouteGuardChange verifies that a change to the per-route configuration
+// of a guard filter, such as ext_authz, drains open streams. A change to an
+// unrelated route does not.
+func TestPerRouteGuardChange(t *testing.T) {
+	disable := func(path string) func(*listenerv3.Listener) {
+		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			r := firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1]
+			r.Match = prefixMatch(path)
+			r.TypedPerFilterConfig = perFilterConfig("ExtAuthz", &httpauthzv3.ExtAuthzPerRoute{
+				Override: &httpauthzv3.ExtAuthzPerRoute_Disabled{Disabled: true}})
+		})
+	}
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
+	m.drainTime = time.Nanosecond
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {})
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	socket, sentinel := c.openWebSocket(t, "/hello/socket"), c.openWebSocket(t, "/hello/sentinel")
+
+	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit(), denyRequestsEdit(t, "/hello/sentinel")) })
+	waitForReadError(t, sentinel.reader)
+	m.server.Recheck()
+	socket.checkEcho(t)
+	m.pushAndWait(t, func() { m.editMainListener(disable("/public")) })
+	waitForReadError(t, socket.reader)
+}
+
+// TestMatcherChangeDrains verifies that changing only the matcher of an
+// ExtensionWithMatcher drains open streams. The policy inside the wrapper
+// cannot be evaluated again, so it is treated as a guard.
+func TestMatcherChangeDrains(t *testing.T) {
+	skipping := func(prefix string) func(*listenerv3.Listener) {
+		var wrapper matchingv3.ExtensionWithMatcher
+		testutil.NoError(t, protojson.Unmarshal([]byte(`{
+			"extension_config": {"name": "deny", "typed_config": {
+				"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC", "rules": {}}},
+			"xds_matcher": {"matcher_tree": {
+				"input": {"name": "path", "typed_config": {
+					"@type": "type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput", "header_name": ":path"}},
+				"prefix_match_map": {"map": {"`+prefix+`": {"action": {"name": "skip", "typed_config": {
+					"@type": "type.googleapis.com/envoy.extensions.filters.common.matcher.action.v3.SkipFilter"}}}}}}}}`), &wrapper))
+		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
+				return f.GetName() == "ExtensionWithMatcher"
+			})
+			addHTTPFilterEdit(&wrapper)(h)
+		})
+	}
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, skipping("/"))
+	m.drainTime = time.Nanosecond
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
+
+	m.pushAndWait(t, func() { m.editMainListener(addUnrelatedRouteEdit()) })
+	m.server.Recheck()
+	socket.checkEcho(t)
+	m.pushAndWait(t, func() { m.editMainListener(skipping("/public")) })
+	waitForReadError(t, socket.reader)
+}
+
+// TestNewConnectGuardDrainsTunnels verifies that open tunnels are drained, as
+// in Envoy, when a push adds a guard filter for CONNECT requests. The filter
+// cannot run for a tunnel that is already open.
+func TestNewConnectGuardDrainsTunnels(t *testing.T) {
+	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
+		t.Run(drainTime.String(), func(t *testing.T) {
+			m := newSampleMesh(t, removeRBACFilters)
+			m.drainTime = drainTime
+			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
+			testutil.NoError(t, err)
+			guard := configFeatureList{{editHCM: addHTTPFilterEdit(luaScript(`function envoy_on_request(h) end`))}}
+			m.pushAndWait(t, func() {
+				m.editListener("connect_terminate", func(l *listenerv3.Listener) {
+					l.FilterChains[0] = guard.buildHTTPChain(t, l.FilterChains[0], false)
+				})
+			})
+			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
+			// ReadAll returns only if the waypoint closes the tunnel.
+			if response, _ := io.ReadAll(tunnel); (len(response) > 0) != (drainTime == time.Hour) {
+				t.Errorf("got the response %q", response)
+			}
+		})
+	}
+}
+
+func TestRejectedClientIsDrained(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.drainTime = 100 * time.Millisecond
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	accepted, rejected := m.newHBONEClient("sleep"), m.newHBONEClient("other")
+	kept, drained := accepted.openWebSocket(t, "/hello/socket"), rejected.openWebSocket(t, "/hello/socket")
+	m.pushAndWait(t, func() {
+		m.editListener("connect_terminate", func(l *listenerv3.Listener) {
+			config := l.GetFilterChains()[0].GetTransportSocket().GetTypedConfig()
+			var tls tlsv3.DownstreamTlsContext
+			testutil.NoError(t, config.UnmarshalTo(&tls))
+			validation := tls.GetCommonTlsContext().GetCombinedValidationContext().GetDefaultValidationContext()
+			validation.GetMatchTypedSubjectAltNames()[0].Matcher.MatchPattern = &matcherv3.StringMatcher_Suffix{
+				Suffix: "/sa/sleep",
+			}
+			testutil.NoError(t, config.MarshalFrom(&tls))
+		})
+	})
+	waitForReadError(t, drained.reader)
+	if _, err := rejected.openTunnel(httpServiceAddr); err == nil {
+		t.Error("the rejected client opened another tunnel")
+	}
+	kept.checkEcho(t)
+	accepted.openWebSocket(t, "/hello/socket").checkEcho(t)
+}

@@ -1,0 +1,125 @@
+package waypoint
+
+import (
+	"net/netip"
+	"strings"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/peermetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
+)
+
+// A peerResolver finds the workload for an address or endpoint and describes it
+// as a [telemetry.Peer]. It returns the same pointer for as long as the
+// workload is unchanged, because metrics use the pointer as a key.
+type peerResolver struct {
+	workloadTable   *wds.Table
+	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
+	// peersByMetadata caches the peers parsed from istiod's endpoint metadata
+	// and from other proxies' baggage headers. It maps [hbone.PeerInfo] to
+	// *telemetry.Peer, and is cleared whenever the workloads change.
+	peersByMetadata sync.Map
+}
+
+func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
+	if !a.IsValid() {
+		return nil
+	}
+	w := t.workloadTable.ByAddr(a)
+	if w == nil {
+		return nil
+	}
+	if peer, ok := t.peersByWorkload.Load(w); ok {
+		return peer.(*telemetry.Peer)
+	}
+	peer, _ := t.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
+		Namespace: w.Namespace, Cluster: w.ClusterID,
+		CanonicalService: w.CanonicalName, CanonicalRevision: w.CanonicalRevision,
+		// Workload discovery has no app and version labels, so Istio uses the
+		// canonical name and revision.
+		App: w.CanonicalName, Version: w.CanonicalRevision,
+		Workload: w.WorkloadName, Type: w.WorkloadType.String(), Name: w.Name,
+		Identity: w.Identity(), Region: w.Region, Zone: w.Zone,
+	})
+	return peer.(*telemetry.Peer)
+}
+
+// peerForEndpoint returns the workload behind ep, or nil if it is unknown. It
+// tries these sources in order:
+//   - The endpoint's address, unless it belongs to a gateway into another
+//     network.
+//   - The baggage in info, which the endpoint's proxy returned. info may be
+//     nil.
+//   - The workload metadata that istiod sent with the endpoint.
+func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+	if !ep.ViaNetworkGateway {
+		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
+			return peer
+		}
+	}
+	if info != nil {
+		if peer := t.loadOrParsePeer(*info, func() *telemetry.Peer {
+			peer := peermetadata.ParseBaggage(info.Baggage)
+			if peer != nil {
+				peer.Identity = info.Identity
+			}
+			return peer
+		}); peer != nil {
+			return peer
+		}
+	}
+	if ep.Workload == "" {
+		return nil
+	}
+	return t.loadOrParsePeer(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
+		return parseWorkloadMetadata(ep.Workload)
+	})
+}
+
+// loadOrParse returns the cached peer for cacheKey, and calls parse to create
+// it if necessary. Equal keys yield the same pointer.
+func (t *peerResolver) loadOrParsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
+	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
+		return peer.(*telemetry.Peer)
+	}
+	peer, _ := t.peersByMetadata.LoadOrStore(cacheKey, parse())
+	return peer.(*telemetry.Peer)
+}
+
+// parseWorkloadMetadata parses an endpoint's istio.workload metadata, which has
+// the form workload;namespace;service;revision;cluster. It returns nil if s has
+// too few fields.
+func parseWorkloadMetadata(s string) *telemetry.Peer {
+	parts := strings.Split(s, ";")
+	if len(parts) < 5 {
+		return nil
+	}
+	p := &telemetry.Peer{
+		Workload: parts[0], Namespace: parts[1], CanonicalService: parts[2], CanonicalRevision: parts[3],
+		Cluster: parts[4],
+	}
+	if p.CanonicalService != "" && p.CanonicalRevision == "" {
+		p.CanonicalRevision = "latest" // istiod omits this default
+	}
+	return p
+}
+
+// Apply applies a workload update from istiod and returns the rejected
+// resources. It evicts the cached peers of changed workloads, so that the
+// caches stay consistent with the table.
+func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
+	rejected := t.workloadTable.Apply(u)
+	t.peersByMetadata.Clear()
+	t.peersByWorkload.Range(func(key, _ any) bool {
+		w := key.(*wds.Workload)
+		if t.workloadTable.ByUID(w.UID) != w {
+			t.peersByWorkload.Delete(w)
+		}
+		return true
+	})
+	return rejected
+}

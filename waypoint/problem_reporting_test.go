@@ -1,0 +1,99 @@
+package waypoint_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+)
+
+// waitForProblem waits until a problem with the given kind and reason appears
+// in the problem list, the metrics and the log.
+func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
+	t.Helper()
+	testutil.Eventually(t, string(kind), func() error {
+		all := m.server.Problems().Current()
+		i := slices.IndexFunc(all, func(p problems.Problem) bool {
+			return p.Kind == kind && strings.Contains(p.Reason, reason)
+		})
+		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
+			return fmt.Errorf("%+v", all)
+		}
+		if line := m.metricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" ||
+			strings.HasSuffix(line, " 0") {
+			return fmt.Errorf("metric %q", line)
+		}
+		if !strings.Contains(log.String(), "problem="+string(kind)+` why="`) {
+			return fmt.Errorf("log %s", log)
+		}
+		return nil
+	})
+}
+
+// TestTLSAndIstiodProblemsAreReported verifies that the log, the metrics and
+// the problem list report a CA mismatch in each direction: the waypoint rejects
+// its clients, or the clients reject the waypoint. They must also report an
+// unreachable istiod, without which the mismatch cannot be fixed.
+func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
+	t.Parallel()                                                       // mostly waits
+	m, stranger := newSampleMesh(t, removeRBACFilters), newTestMesh(t) // each has a different CA
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if all := m.server.Problems().Current(); len(all) > 0 {
+		t.Errorf("all is well, and there is %+v", all)
+	}
+
+	dial := func(cfg *tls.Config) {
+		if c, err := tls.Dial("tcp", *m.hboneAddr.Load(), cfg); err == nil {
+			_, _ = io.ReadAll(c) // the rejection arrives after the handshake
+			_ = c.Close()
+		}
+	}
+	theirs := stranger.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
+	theirs.InsecureSkipVerify = true
+	dial(theirs)
+	m.waitForProblem(t, log, problems.CertificateRejected, "rejects the certificates of clients")
+
+	ours := m.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
+	ours.InsecureSkipVerify, ours.RootCAs, ours.ServerName = false, x509.NewCertPool(), "waypoint"
+	dial(ours)
+	m.waitForProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
+
+	m.ads.stop()
+	m.waitForProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
+}
+
+// TestMissingCertificateIsReported verifies that the proxy logs a problem while
+// it has no workload certificate, and logs the resolution when the certificate
+// arrives.
+func TestMissingCertificateIsReported(t *testing.T) {
+	t.Parallel() // mostly waits
+	m := newSampleMesh(t, removeRBACFilters)
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	done := make(chan struct{})
+	m.beforeCertificateHook = func() { <-done }
+	go func() {
+		defer close(done)
+		for !strings.Contains(log.String(), "no workload certificate has been issued") {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}()
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	testutil.Eventually(t, "over", func() error {
+		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
+			return errConditionNotMet
+		}
+		return nil
+	})
+}

@@ -1,0 +1,118 @@
+package recheck
+
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A Key identifies the configuration of a filter. Filters with equal keys
+// behave alike.
+type FilterConfigKey [16]byte
+
+// A Plan lists the HTTP filters or the network filters of a chain that affect
+// admission. It is immutable once built. A nil Plan has no such filters.
+type FilterPlan struct {
+	stages   []filterStage
+	policies []rbacPolicy
+}
+
+// A stage is a filter that can reject a request or change its attributes, and
+// that cannot be evaluated again.
+type filterStage struct {
+	key FilterConfigKey
+	// guard is true if the filter can reject a request, or if its output
+	// reaches a filter that can.
+	canReject bool
+}
+
+type rbacPolicy struct {
+	key    FilterConfigKey
+	filter filter.Policy
+	// position is the number of stages that run before the policy.
+	precedingStages int
+}
+
+// AddGuard appends a filter that can reject a request.
+func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
+	p.AddMutatingFilter(key)
+	for i := range p.stages {
+		p.stages[i].canReject = true
+	}
+}
+
+// AddTransformer appends a filter that changes a request's attributes but never
+// rejects it.
+func (p *FilterPlan) AddMutatingFilter(key FilterConfigKey) {
+	p.stages = append(p.stages, filterStage{key: key})
+}
+
+// AddPolicy appends an RBAC filter.
+func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
+	p.policies = append(p.policies, rbacPolicy{key, f, len(p.stages)})
+}
+
+// SameStages reports whether two plans have the same guards and transformers in
+// the same order.
+func SameStages(a, b *FilterPlan) bool {
+	return slices.Equal(a.orEmpty().stages, b.orEmpty().stages)
+}
+
+func (p *FilterPlan) orEmpty() *FilterPlan {
+	if p == nil {
+		return &FilterPlan{}
+	}
+	return p
+}
+
+// Connection rechecks a connection that the network filters of plan old
+// admitted.
+func Connection(old, current *FilterPlan, c *filter.Conn) Result {
+	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
+		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
+	})
+}
+
+// An evaluator evaluates p on the attributes that the request had after the
+// given number of the old plan's stages. If stale is true, the new plan's
+// stages might have produced other attributes.
+type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
+
+// comparePlans walks the new plan and matches each of its stages with a stage
+// of the old plan, in order.
+func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
+	if old == current {
+		return result
+	}
+	old, current = old.orEmpty(), current.orEmpty()
+	// passed counts the old stages up to the last match.
+	passed, stale := 0, false
+	policies := current.policies
+	for position := 0; ; position++ {
+		for ; len(policies) > 0 && policies[0].precedingStages == position; policies = policies[1:] {
+			if !stale && old.hasPolicy(policies[0].key, position) {
+				continue
+			}
+			switch denial, certain := evaluate(policies[0].filter, passed, stale); {
+			case !certain:
+				result.Action = Drain
+			case denial != nil:
+				return Result{Action: Deny, Denial: denial}
+			}
+		}
+		if position == len(current.stages) {
+			return result
+		}
+		next := current.stages[position]
+		skipped := slices.IndexFunc(old.stages[passed:], func(s filterStage) bool { return s.key == next.key })
+		passed += skipped + 1
+		stale = stale || skipped != 0
+		if skipped < 0 && next.canReject {
+			result.Action = Drain
+		}
+	}
+}
+
+func (p *FilterPlan) hasPolicy(key FilterConfigKey, position int) bool {
+	return slices.ContainsFunc(p.policies, func(q rbacPolicy) bool { return q.key == key && q.precedingStages == position })
+}

@@ -1,0 +1,128 @@
+package recheck
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// pathPolicy denies one path. headerPolicy denies one value of the header
+// x-user, and so depends on the filters before it.
+type (
+	pathPolicy   string
+	headerPolicy string
+)
+
+func (pathPolicy) MarksRequests() bool   { return false }
+func (headerPolicy) MarksRequests() bool { return false }
+
+func (p pathPolicy) Reevaluate(x *filter.Exchange, _ bool) (*filter.Denial, bool) {
+	return denyIf(x.Request.Path == string(p)), true
+}
+
+func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
+	user, _ := x.Request.Get("x-user")
+	return denyIf(user == string(p)), !stale
+}
+
+func denyIf(denied bool) *filter.Denial {
+	if denied {
+		return &filter.Denial{}
+	}
+	return nil
+}
+
+// buildPlanAndAdmit builds the plan for a list of filters and passes a request
+// for /a with "x-user: ann" through them. The filters are guard:NAME, the
+// transformers user:VALUE and path:VALUE, and the policies deny-user:VALUE and
+// deny-path:VALUE.
+func buildPlanAndAdmit(filters string) (*FilterPlan, *RequestSnapshots) {
+	plan, snapshots := new(FilterPlan), new(RequestSnapshots)
+	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
+	x.Request.Fields.SetName("x-user", "ann")
+	snapshots.Save(x)
+	for spec := range strings.FieldsSeq(filters) {
+		var key FilterConfigKey
+		copy(key[:], spec)
+		switch kind, value, _ := strings.Cut(spec, ":"); kind {
+		case "deny-user":
+			plan.AddPolicy(key, headerPolicy(value))
+			continue
+		case "deny-path":
+			plan.AddPolicy(key, pathPolicy(value))
+			continue
+		case "guard":
+			plan.AddRejectingFilter(key)
+		case "user":
+			plan.AddMutatingFilter(key)
+			x.Request.Fields.SetName("x-user", value)
+		case "path":
+			plan.AddMutatingFilter(key)
+			x.Request.Path = value
+		}
+		snapshots.Save(x)
+	}
+	return plan, snapshots
+}
+
+func TestRequestActionAfterPush(t *testing.T) {
+	for _, c := range []struct {
+		old, current string
+		want         Action
+	}{
+		{"", "deny-path:/b", Keep},
+		{"", "deny-path:/a", Deny},
+		{"guard:jwt", "guard:jwt deny-user:bob", Keep},
+		{"guard:jwt guard:lua", "guard:lua", Keep},
+		{"", "guard:jwt", Drain},
+		{"guard:jwt", "guard:jwt2", Drain},
+		{"guard:jwt guard:lua", "guard:lua guard:jwt", Drain},
+		{"guard:lua", "guard:lua guard:lua", Drain},
+
+		// A policy sees the attributes at its own position.
+		{"user:bob", "deny-user:ann user:bob", Deny},
+		{"user:bob", "deny-user:bob user:bob", Keep},
+		{"user:bob", "user:bob deny-user:bob", Deny},
+		{"user:bob deny-user:ann", "deny-user:ann", Deny},
+
+		// A transformer matters only if a guard or policy uses its output.
+		{"guard:lua", "guard:lua user:bob", Keep},
+		{"guard:lua", "user:bob guard:lua", Drain},
+		{"", "user:bob deny-path:/b", Keep},
+		{"", "user:bob deny-user:ann", Drain},
+		{"user:bob guard:lua", "guard:lua deny-user:ann", Drain},
+
+		// A denial that does not depend on the changed filter is immediate.
+		{"", "guard:jwt deny-path:/a", Deny},
+		// A policy after a rewrite does not see the path that the client sent.
+		{"path:/b deny-path:/a", "path:/c deny-path:/a", Drain},
+	} {
+		old, snapshots := buildPlanAndAdmit(c.old)
+		current, _ := buildPlanAndAdmit(c.current)
+		clone := snapshots.Clone()
+		for name, s := range map[string]*RequestSnapshots{"snapshots": snapshots, "clone": &clone} {
+			if got := Request(old, current, s, FixedAttributes{}); got.Action != c.want ||
+				(got.Denial != nil) != (c.want == Deny) {
+				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
+			}
+		}
+	}
+}
+
+// TestResetClearsSnapshots verifies that pooled snapshots do not keep one
+// client's data for the next.
+func TestResetClearsSnapshots(t *testing.T) {
+	x := &filter.Exchange{Request: &message.Head{Path: "/secret"}}
+	x.Metadata.SetString("jwt", "sub", "ann")
+	x.State.Set("key", "value", filter.NotShared)
+	var s RequestSnapshots
+	s.Save(x)
+	saved := &s.list[0]
+	s.Reset()
+	if _, ok := saved.state.Get("key"); ok || len(s.list) != 0 || saved.head.Path != "" ||
+		saved.metadata.Get("jwt", "sub") != nil {
+		t.Errorf("after Reset, the snapshot is %+v", saved)
+	}
+}

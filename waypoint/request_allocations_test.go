@@ -1,0 +1,142 @@
+//go:build !race
+
+// The race detector makes sync.Pool drop items at random, so these tests count
+// allocations only without it.
+
+package waypoint_test
+
+import (
+	"bytes"
+	"net"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+)
+
+const (
+	simpleGETRequest       = "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
+	simpleResponseBodySize = 500
+)
+
+var simpleGETResponse = append(
+	[]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
+		"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, simpleResponseBodySize)...)
+
+// servePlainResponses responds to each request on c with plainResponse. It does
+// not allocate per request.
+func serveSimpleResponses(c net.Conn) {
+	defer func() { _ = c.Close() }()
+	buf := make([]byte, 4<<10)
+	for have := 0; ; {
+		n, err := c.Read(buf[have:])
+		if err != nil {
+			return
+		}
+		if have += n; !bytes.HasSuffix(buf[:have], []byte("\r\n\r\n")) {
+			continue
+		}
+		have = 0
+		if _, err := c.Write(simpleGETResponse); err != nil {
+			return
+		}
+	}
+}
+
+// sendPlainRequests sends plainRequest on c and reads the response, n times. It
+// allocates almost nothing.
+func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
+	request, buf := []byte(simpleGETRequest), make([]byte, 4<<10)
+	for range n {
+		if _, err := c.Write(request); err != nil {
+			t.Error(err)
+			return
+		}
+		have, end := 0, -1
+		for end < 0 || have < end+simpleResponseBodySize {
+			k, err := c.Read(buf[have:])
+			if err != nil {
+				t.Errorf("after %q: %v", buf[:have], err)
+				return
+			}
+			have += k
+			if i := bytes.Index(buf[:have], []byte("\r\n\r\n")); end < 0 && i >= 0 {
+				end = i + 4
+				if !bytes.HasPrefix(buf, []byte("HTTP/1.1 200 ")) {
+					t.Errorf("answer: %q", buf[:have])
+					return
+				}
+			}
+		}
+		if have != end+simpleResponseBodySize {
+			t.Errorf("%d bytes too many", have-end-simpleResponseBodySize)
+			return
+		}
+	}
+}
+
+// TestAllocationsPerRequest verifies that the proxy allocates less than once
+// per request, given an open tunnel and an established upstream connection. The
+// configuration is istiod's, with metrics, request IDs, a policy and retries.
+//
+// In addition, crypto/tls allocates once for each record that it reads. That
+// adds two allocations for a request that is alone on its connections, and more
+// if a busy machine splits messages. It adds almost none when requests arrive
+// in batches (0.4 in total on two CPUs).
+//
+// The client and the destination run in the same process. Their allocations are
+// measured without the proxy and subtracted. They read as many records as the
+// proxy does.
+func TestAllocationsPerRequest(t *testing.T) {
+	m := newSampleMesh(t, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, serveSimpleResponses)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+
+	for _, row := range []struct {
+		tunnels int
+		limit   float64
+	}{{1, 2 + 1}, {50, 2}} { // The batch size depends on the machine.
+		proxied := allocsPerRequest(t, m.newHBONEClient("sleep"), httpServiceAddr, row.tunnels)
+		direct := allocsPerRequest(t, m.newDirectPodClient(podV1IP), podV1IP+":5000", row.tunnels)
+		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels,
+			proxied, direct)
+		if proxied-direct > row.limit {
+			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels,
+				proxied-direct, row.limit)
+		}
+	}
+}
+
+// allocsPerRequest opens the given number of tunnels to authority and sends
+// requests on all of them concurrently. It returns the number of allocations
+// per request in the whole process.
+func allocsPerRequest(t *testing.T, c *hboneClient, authority string, tunnels int) float64 {
+	t.Helper()
+	const warm, requests = 2000, 20_000
+	var conns []net.Conn
+	for range tunnels {
+		conn, err := c.openTunnel(authority)
+		testutil.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	all := func(n int) {
+		var wg sync.WaitGroup
+		for _, conn := range conns {
+			wg.Go(func() { sendSimpleRequests(t, conn, n/tunnels) })
+		}
+		wg.Wait()
+	}
+	all(warm)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	all(requests)
+	runtime.ReadMemStats(&after)
+	for _, conn := range conns {
+		_ = conn.Close()
+	}
+	return float64(after.Mallocs-before.Mallocs) / requests
+}

@@ -1,0 +1,239 @@
+package route
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A routeIndex narrows down the routes that a request may match in a virtual
+// host with many routes. For example, thousands of tenants may each have a
+// route, distinguished by a header or a path prefix. The index only selects
+// which routes are tried, and keeps their order, so the result is the same as
+// with a linear search.
+//
+// Each route is indexed by the rarest literal that it requires of a request,
+// either as a whole value or as a prefix.
+type routeIndex struct {
+	routes          []*Route
+	attributes      []attributeIndex
+	unindexedRoutes []int32 // routes that are always tried
+}
+
+const (
+	// minIndexedRoutes is the number of routes from which an index is faster
+	// than a linear search.
+	minIndexedRoutes = 16
+	// maxIndexedAttributes limits the number of attributes looked up for each
+	// request. Routes that would need a further attribute are left unindexed.
+	maxIndexedAttributes = 16
+)
+
+// An attributeKind is the part of a request in which a literal is looked up.
+type attributeKind uint8
+
+const (
+	attrPath attributeKind = iota
+	attrHeader
+	attrQuery
+)
+
+// An indexKey is a literal that a request must contain to match a route.
+type indexKey struct {
+	kind    attributeKind
+	name    string // header or query parameter name
+	exact   bool   // false if literal is only a prefix
+	literal string
+}
+
+// An attributeIndex holds the routes that require a literal in one request
+// attribute, such as the path or a particular header. Routes are found by a
+// case-insensitive hash of the literal, so a collision only causes an extra
+// route to be tried.
+type attributeIndex struct {
+	kind   attributeKind
+	header HeaderMatch // reads the header's values
+	name   string
+
+	exact, prefix literalTable
+}
+
+// A literalTable maps the hashes of literals to route positions, and records
+// which literal lengths occur.
+type literalTable struct {
+	lengths      []int // ascending
+	routesByHash map[uint64][]int32
+}
+
+func newRouteIndex(routes []*Route) *routeIndex {
+	if len(routes) < minIndexedRoutes {
+		return nil
+	}
+	count := map[indexKey]int{}
+	for _, r := range routes {
+		for _, k := range r.Match.indexKeys() {
+			count[k]++
+		}
+	}
+	x := &routeIndex{routes: routes}
+	for i, r := range routes {
+		keys := r.Match.indexKeys()
+		if len(keys) == 0 {
+			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
+			continue
+		}
+		rarest := slices.MinFunc(keys, func(a, b indexKey) int {
+			return cmp.Or(cmp.Compare(count[a], count[b]), cmp.Compare(len(b.literal), len(a.literal)))
+		})
+		if p := x.attributeFor(rarest); p == nil {
+			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
+		} else if rarest.exact {
+			p.exact.add(rarest.literal, int32(i))
+		} else {
+			p.prefix.add(rarest.literal, int32(i))
+		}
+	}
+	return x
+}
+
+func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
+	for i := range x.attributes {
+		if p := &x.attributes[i]; p.kind == k.kind && p.name == k.name {
+			return p
+		}
+	}
+	if len(x.attributes) == maxIndexedAttributes {
+		return nil
+	}
+	x.attributes = append(x.attributes, attributeIndex{kind: k.kind, name: k.name, header: newHeaderMatch(k.name)})
+	return &x.attributes[len(x.attributes)-1]
+}
+
+// indexKeys returns the literals that a request must contain to satisfy m.
+func (m *Match) indexKeys() (all []indexKey) {
+	add := func(kind attributeKind, name string, t *stringMatcher) {
+		if t.prefix != "" {
+			all = append(all, indexKey{kind, name, t.exact, t.prefix})
+		}
+	}
+	switch m.Kind {
+	case PathPrefix, PathSeparatedPrefix, PathExact:
+		add(attrPath, "", &stringMatcher{prefix: m.Path, exact: m.Kind == PathExact})
+	case PathRegex:
+		add(attrPath, "", &m.regex)
+	}
+	for i := range m.Headers {
+		if h := &m.Headers[i]; h.wantPresent == nil && h.intRange == nil && !h.Invert {
+			add(attrHeader, h.Name, &h.value)
+		}
+	}
+	for i := range m.Query {
+		if q := &m.Query[i]; q.value != nil {
+			add(attrQuery, q.Name, q.value)
+		}
+	}
+	return all
+}
+
+// The index uses 64-bit FNV-1a, which yields the hash of every prefix while
+// hashing a value.
+const (
+	fnvOffset = 14695981039346656037
+	fnvPrime  = 1099511628211
+)
+
+func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
+
+func (t *literalTable) add(text string, route int32) {
+	if i, found := slices.BinarySearch(t.lengths, len(text)); !found {
+		t.lengths = slices.Insert(t.lengths, i, len(text))
+	}
+	if t.routesByHash == nil {
+		t.routesByHash = map[uint64][]int32{}
+	}
+	hash := uint64(fnvOffset)
+	for i := range len(text) {
+		hash = hashByte(hash, text[i])
+	}
+	t.routesByHash[hash] = append(t.routesByHash[hash], route)
+}
+
+// find returns the first route that matches r, or nil if there is none. path is
+// the request's path without its query.
+func (x *routeIndex) find(r *Request, path string) *Route {
+	var memory [16][]int32
+	lists := append(memory[:0], x.unindexedRoutes)
+	for i := range x.attributes {
+		lists = x.attributes[i].appendCandidates(r.Head, path, lists)
+	}
+	for {
+		next := -1
+		for i, l := range lists {
+			if len(l) > 0 && (next < 0 || l[0] < lists[next][0]) {
+				next = i
+			}
+		}
+		if next < 0 {
+			return nil
+		}
+		candidate := x.routes[lists[next][0]]
+		if candidate.Match.matches(r, path) {
+			return candidate
+		}
+		lists[next] = lists[next][1:]
+	}
+}
+
+// appendCandidates appends to lists the route lists that are indexed under the
+// request's values for this attribute.
+func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
+	switch p.kind {
+	case attrPath:
+		return p.appendCandidatesForValue(path, lists)
+	case attrQuery:
+		v, _, _ := h.QueryParam(p.name, message.NoDecode)
+		return p.appendCandidatesForValue(v, lists)
+	}
+	v, ok := p.header.nthValue(h, 0)
+	if !ok {
+		return lists
+	}
+	next, more := p.header.nthValue(h, 1)
+	if more && p.header.joinsValues {
+		return p.appendCandidatesForValue(p.header.joinedValues(h), lists)
+	}
+	lists = p.appendCandidatesForValue(v, lists)
+	for i := 2; more; i++ {
+		lists = p.appendCandidatesForValue(next, lists)
+		next, more = p.header.nthValue(h, i)
+	}
+	return lists
+}
+
+// appendForValue appends to lists the route lists whose literal equals v or is
+// a prefix of it. It reads no more of v than the longest indexed literal.
+func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][]int32 {
+	_, known := slices.BinarySearch(p.exact.lengths, len(v))
+	lengths := p.prefix.lengths
+	if !known && len(lengths) == 0 {
+		return lists
+	}
+	hash := uint64(fnvOffset)
+	for i := range len(v) {
+		hash = hashByte(hash, v[i])
+		if len(lengths) > 0 && lengths[0] == i+1 {
+			lengths = lengths[1:]
+			if l := p.prefix.routesByHash[hash]; l != nil {
+				lists = append(lists, l)
+			}
+			if len(lengths) == 0 && !known {
+				return lists
+			}
+		}
+	}
+	if l := p.exact.routesByHash[hash]; known && l != nil {
+		lists = append(lists, l)
+	}
+	return lists
+}

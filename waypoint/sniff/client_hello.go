@@ -1,0 +1,222 @@
+package sniff
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// A HelloKind classifies the first bytes of a connection with respect to TLS.
+type HelloKind uint8
+
+// The possible results of TLS inspection.
+const (
+	// NotTLS means that the client uses another protocol or has sent nothing.
+	NotTLS HelloKind = iota
+	// TLS means that a ClientHello was parsed.
+	TLS
+	// Unreadable means that the input starts like TLS but is not a ClientHello
+	// that can be parsed. The upstream server may still accept it.
+	UnreadableHello
+)
+
+// Hello is the result of inspecting a client's TLS ClientHello (RFC 8446,
+// 4.1.2).
+type Hello struct {
+	Kind HelloKind
+	// ServerName is the SNI, in lower case as in Envoy, or "" if there is none.
+	// With Encrypted Client Hello it is the outer name.
+	ServerName string
+}
+
+// maxHelloSize is the largest size of a ClientHello, including record headers.
+// Envoy has the same limit and closes the connection beyond it. A ClientHello
+// with post-quantum key shares has about 2 KiB.
+const maxHelloSize = 16 << 10
+
+// Hello reads until it can determine whether the client uses TLS, and returns
+// the ClientHello's server name. It returns [ErrTimeout] or a connection error
+// only if the client has sent nothing. An incomplete ClientHello is
+// [Unreadable].
+func (o *Inspector) ReadClientHello() (Hello, error) {
+	for {
+		if h, done := o.parser.parse(o.buf); done {
+			return h, nil
+		}
+		if err := o.readMore(); err != nil {
+			if len(o.buf) == 0 {
+				return Hello{}, err
+			}
+			return Hello{Kind: UnreadableHello}, nil
+		}
+	}
+}
+
+// A helloParser reassembles a ClientHello that may be split across any number
+// of reads and TLS records.
+type helloParser struct {
+	offset          int    // first byte that has not been parsed
+	recordRemaining int    // bytes left in the current record
+	message         []byte // so far, without record headers
+}
+
+const (
+	recordHeaderLen     = 5 // type, version, length
+	messageHeaderLen    = 4 // type, length
+	recordTypeHandshake = 22
+	typeClientHello     = 1
+	maxRecordSize       = 1 << 14
+	minRecordType       = 20 // change_cipher_spec
+	maxRecordType       = 24 // heartbeat
+	extensionServerName = 0
+)
+
+// parse processes the bytes that were added to b since the last call. b must
+// hold all bytes from the start of the connection. done is false if more bytes
+// are needed.
+func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
+	if len(b) == 0 {
+		return Hello{}, false
+	}
+	// No text protocol starts with a TLS record type. Only the type is checked
+	// here, because not all servers are strict about the other record fields.
+	if b[0] < minRecordType || b[0] > maxRecordType {
+		return Hello{}, true
+	}
+	bad := Hello{Kind: UnreadableHello}
+	for {
+		if h.recordRemaining == 0 {
+			if h.offset < len(b) && b[h.offset] != recordTypeHandshake {
+				return bad, true
+			}
+			if len(b) < h.offset+recordHeaderLen {
+				return bad, len(b) >= maxHelloSize
+			}
+			head := b[h.offset:]
+			h.recordRemaining = int(binary.BigEndian.Uint16(head[3:]))
+			if head[1] != 3 || h.recordRemaining > maxRecordSize {
+				return bad, true
+			}
+			h.offset += recordHeaderLen
+			continue // an empty record is allowed
+		}
+		n := min(h.recordRemaining, len(b)-h.offset)
+		h.message = append(h.message, b[h.offset:h.offset+n]...)
+		h.offset += n
+		h.recordRemaining -= n
+		if len(h.message) >= messageHeaderLen {
+			length := messageHeaderLen + int(binary.BigEndian.Uint32(h.message)&0xffffff)
+			switch {
+			case h.message[0] != typeClientHello, length > maxHelloSize, len(h.message) > length,
+				len(h.message) == length && h.recordRemaining > 0:
+				// The ClientHello must end together with its record.
+				return bad, true
+			case len(h.message) == length && h.offset <= maxHelloSize:
+				name, ok := parseServerName(h.message[messageHeaderLen:])
+				h.message = nil
+				if !ok {
+					return bad, true
+				}
+				return Hello{TLS, name}, true
+			}
+		}
+		if h.offset == len(b) {
+			return bad, len(b) >= maxHelloSize
+		}
+	}
+}
+
+// parseServerName returns the SNI of a ClientHello message. ok is false if
+// Envoy's TLS library would fail to parse the message or would close the
+// connection.
+func parseServerName(message []byte) (name string, ok bool) {
+	b := tlsCursor(message)
+	version := b.take(2)
+	b.take(32) // random
+	session := b.takeVector(1)
+	ciphers := b.takeVector(2)
+	compressions := b.takeVector(1)
+	if b == nil || version[0] != 3 || version[1] < 1 || version[1] > 4 || len(session) > 32 || len(ciphers) == 0 ||
+		len(ciphers)%2 != 0 || len(compressions) == 0 {
+		return "", false
+	}
+	if len(b) == 0 {
+		return "", true // extensions are optional
+	}
+	extensions := b.takeVector(2)
+	if b == nil || len(b) > 0 {
+		return "", false
+	}
+	var seen []uint16
+	for len(extensions) > 0 {
+		number := extensions.take(2)
+		data := extensions.takeVector(2)
+		if extensions == nil {
+			return "", false
+		}
+		n := binary.BigEndian.Uint16(number)
+		seen = append(seen, n)
+		if n == extensionServerName {
+			if name, ok = parseSNIExtension(data); !ok {
+				return "", false
+			}
+		}
+	}
+	slices.Sort(seen)
+	if len(slices.Compact(seen)) < len(seen) {
+		// Servers could disagree on which of the duplicate extensions applies.
+		return "", false
+	}
+	return name, true
+}
+
+// parseSNIExtension parses the server_name extension (RFC 6066, 3), which must
+// be a list of exactly one host name.
+func parseSNIExtension(b tlsCursor) (string, bool) {
+	list := b.takeVector(2)
+	kind := list.take(1)
+	name := list.takeVector(2)
+	if b == nil || list == nil || len(b)+len(list) > 0 || kind[0] != 0 || len(name) == 0 || len(name) > 255 ||
+		slices.Contains(name, 0) {
+		return "", false
+	}
+	return LowerServerName(string(name)), true
+}
+
+// LowerServerName converts the ASCII letters in name to lower case, as Envoy
+// does, and leaves all other bytes unchanged. Unicode case mapping would turn
+// the Kelvin sign into "k", which would let a client send a name that a policy
+// mistakes for another.
+func LowerServerName(name string) string {
+	b := []byte(name)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] = c + ('a' - 'A')
+		}
+	}
+	return string(b)
+}
+
+// A tlsCursor consumes the fields of a TLS structure in order. It becomes nil,
+// and stays nil, if a read exceeds its length. A cursor that is merely
+// exhausted is empty but not nil.
+type tlsCursor []byte
+
+func (f *tlsCursor) take(n int) tlsCursor {
+	if *f == nil || len(*f) < n {
+		*f = nil
+		return nil
+	}
+	part := (*f)[:n:n]
+	*f = (*f)[n:]
+	return part
+}
+
+// takeVector consumes a vector whose length is given by a prefix of size bytes,
+// and returns its contents.
+func (f *tlsCursor) takeVector(size int) tlsCursor {
+	n := 0
+	for _, c := range f.take(size) {
+		n = n<<8 | int(c)
+	}
+	return f.take(n)
+}

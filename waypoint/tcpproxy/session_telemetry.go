@@ -1,0 +1,141 @@
+package tcpproxy
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// sessionReporters are the filters of a chain that receive reports about a
+// session. As in Envoy, they also receive a report for a session that was
+// denied or failed to connect. A client that is denied repeatedly therefore
+// appears in istio_tcp_connections_opened_total.
+type sessionReporters []filter.SessionReporter
+
+func findReporters(chain *compiled.Chain) (list sessionReporters) {
+	for _, f := range chain.NetworkFilters {
+		if r, ok := f.(filter.SessionReporter); ok {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
+// shortestInterval returns the shortest reporting interval that any of the
+// filters needs, or 0 if none needs periodic reports.
+func (list sessionReporters) shortestInterval() time.Duration {
+	var shortest time.Duration
+	for _, f := range list {
+		if d := f.Interval(); d > 0 && (shortest == 0 || d < shortest) {
+			shortest = d
+		}
+	}
+	return shortest
+}
+
+// report sends the session's current state to each filter in list.
+func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) {
+	if len(list) == 0 {
+		return
+	}
+	r := s.rec // copy; the session's goroutine owns s.rec
+	s.fillRecord(&r)
+	for _, f := range list {
+		f.Report(&r, p)
+	}
+}
+
+// startTimers starts a goroutine that handles periodic reports, the idle
+// timeout and the maximum duration. The returned function stops the goroutine
+// and waits for it.
+func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (stop func()) {
+	done, ended := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		var tick, life, idle <-chan time.Time
+		if every := list.shortestInterval(); every > 0 {
+			tick = time.Tick(every)
+		}
+		if tcp.MaxDuration > 0 {
+			life = time.After(tcp.MaxDuration)
+		}
+		if tcp.IdleTimeout > 0 {
+			idle = time.After(tcp.IdleTimeout)
+		}
+		for {
+			select {
+			case <-done:
+				return
+			case <-tick:
+				s.notifyReporters(list, filter.SessionOngoing)
+			case <-life:
+				s.abort(&reasonMaxDuration)
+			case <-idle:
+				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActivity.Load()))
+				if remaining <= 0 {
+					s.abort(&reasonIdleTimeout)
+					remaining = tcp.IdleTimeout
+				}
+				idle = time.After(remaining)
+			}
+		}
+	}()
+	return func() {
+		close(done)
+		<-ended
+	}
+}
+
+func (s *Session) fillRecord(r *telemetry.Record) {
+	r.BytesReceived, r.BytesSent = s.bytesReceived.Load(), s.bytesSent.Load()
+	r.WireBytesReceived, r.WireBytesSent = r.BytesReceived, r.BytesSent
+	if r.Link != nil {
+		r.UpstreamWireBytesReceived, r.UpstreamWireBytesSent = r.BytesSent, r.BytesReceived
+	}
+	r.Duration = telemetry.MillisOf(time.Since(r.Start))
+	if name := s.serverName.Load(); name != nil {
+		r.RequestedServerName = *name
+	}
+}
+
+// finish completes the session's record, and passes it to the reporting
+// filters, the route metrics, the tap and the access logs.
+func (s *Session) emitFinalRecord(chain *compiled.Chain) {
+	r := &s.rec
+	s.fillRecord(r)
+	if duration, ok := r.Duration.Get(); ok {
+		r.Timing.SessionEnd = telemetry.At(duration)
+	}
+	s.mu.Lock()
+	s.closed = true
+	reason := s.endReason
+	s.mu.Unlock()
+	if reason != nil {
+		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.Details, reason.CodeDetails
+		r.Flags.Set(reason.Flag)
+		if reason == &reasonConnectFailure { // all allowed connect attempts failed
+			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+		}
+		if reason.Authz.Verdict != nil {
+			r.Authz = reason.Authz
+		}
+		if reason.Cause != failures.Unknown {
+			s.diagnoseFailure(chain.TCP, reason)
+		}
+	}
+	s.notifyReporters(findReporters(chain), filter.SessionClosed)
+	if chain.TCP == nil {
+		return
+	}
+	s.env.History.Observe(&chain.History, r)
+	if s.env.RouteMetrics.On() {
+		s.env.RouteMetrics.Observe(r)
+	}
+	s.env.Tap.Observe(r)
+	for _, l := range chain.TCP.AccessLogs {
+		l.Log(r)
+	}
+}

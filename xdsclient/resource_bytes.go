@@ -1,0 +1,123 @@
+package xdsclient
+
+import (
+	"bytes"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// The listener for 10,000 services is 43 MB, of which a push changes a few
+// kilobytes. Copying all of it would be the slowest part of processing the
+// push, so unchanged fields stay in place and are shared between versions.
+
+const (
+	// largeValueBytes is the size at or above which a message is stored as
+	// separate fields in Resource.Fields.
+	largeValueBytes = 1 << 20
+	// fieldLookahead is the number of the previous version's fields that
+	// shareFields searches for a match. If that many consecutive fields were
+	// removed, the fields after them are treated as new.
+	fieldMatchLookahead = 8
+)
+
+// Bytes returns the serialized message, which the caller must not modify. For a
+// message that is stored in r.Fields, each call assembles a new copy.
+func (r *Resource) Bytes() []byte {
+	if r.Fields == nil {
+		return r.Value
+	}
+	return bytes.Join(r.Fields, nil)
+}
+
+// Len returns the length of the serialized message in bytes.
+func (r *Resource) Len() int {
+	n := len(r.Value)
+	for _, f := range r.Fields {
+		n += len(f)
+	}
+	return n
+}
+
+// equalsBytes reports whether r's serialized message equals value.
+func (r *Resource) equalsBytes(value []byte) bool {
+	if r.Fields == nil {
+		return bytes.Equal(r.Value, value)
+	}
+	if r.Len() != len(value) {
+		return false
+	}
+	for _, f := range r.Fields {
+		if !bytes.Equal(f, value[:len(f)]) {
+			return false
+		}
+		value = value[len(f):]
+	}
+	return true
+}
+
+// setValue stores a copy of the serialized message value in r. For a large
+// message, the fields that are unchanged from the accepted version in cached
+// are shared instead of copied. cached may be nil.
+func (r *Resource) setValue(value []byte, cached *cacheEntry) {
+	if len(value) >= largeValueBytes {
+		if cached != nil && cached.accepted != nil {
+			r.shareFields(value, cached.accepted)
+		}
+		if r.Fields == nil {
+			r.copyFields(value)
+		}
+	}
+	if r.Fields == nil {
+		r.Value = bytes.Clone(value)
+	}
+}
+
+// A backingBlock describes the single allocation into which a large message was
+// copied as a whole. The entire allocation stays in memory as long as any field
+// in it is in use.
+type backingBlock struct {
+	size       int
+	holdsField []bool // whether Fields[i] is in the allocation
+}
+
+// copyFields copies value into one allocation, which uses the least memory, and
+// sets r.Fields to the fields within it. It leaves r.Fields nil if value is not
+// a valid protobuf message.
+func (r *Resource) copyFields(value []byte) {
+	var out [][]byte
+	if forEachField(bytes.Clone(value), func(_ protowire.Number, field, _ []byte) error {
+		out = append(out, field[:len(field):len(field)])
+		return nil
+	}) == nil {
+		r.Fields, r.backing = out, backingBlock{len(value), slices.Repeat([]bool{true}, len(out))}
+	}
+}
+
+// shareFields sets r.Fields to the fields of value. It reuses the memory of
+// each field that old also has, assuming that the order is mostly unchanged,
+// and copies each other field separately. It leaves r unchanged if value is
+// invalid or if at least half of old's backing block would be retained without
+// being used.
+func (r *Resource) shareFields(value []byte, old *Resource) {
+	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
+	next, used := 0, 0
+	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {
+		ahead := old.Fields[next:min(next+fieldMatchLookahead, len(old.Fields))]
+		k := slices.IndexFunc(ahead, func(o []byte) bool { return bytes.Equal(o, field) })
+		if k < 0 {
+			out, in = append(out, bytes.Clone(field)), append(in, false)
+			return nil
+		}
+		next += k
+		out, in = append(out, old.Fields[next]), append(in, old.backing.holdsField[next])
+		if old.backing.holdsField[next] {
+			used += len(field)
+		}
+		next++
+		return nil
+	})
+	if err == nil && used > old.backing.size/2 {
+		r.Fields, r.backing = out, backingBlock{old.backing.size, in}
+	}
+}

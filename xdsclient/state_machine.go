@@ -1,0 +1,153 @@
+package xdsclient
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+)
+
+// A stateMachine implements the client side of the delta xDS protocol without
+// I/O, clocks, goroutines or locks. Its inputs are method calls. Its outputs
+// are the requests that takeRequests returns and the updates that receive
+// returns.
+//
+//	connect, setNames, unsubscribe ──► [ subscriptions ] ── takeRequests ──► requests
+//	                                           ▲
+//	response ── receive ──► Update ── finish(rejections)
+//
+// Between receive and finish, takeRequests returns nothing, so that the ACK is
+// sent before any subscriptions that Apply made. All methods must be called
+// under one lock or from one goroutine.
+type stateMachine struct {
+	node            *corev3.Node
+	subsByType      map[string]*subscription
+	subsInPushOrder []*subscription // also the order of requests
+
+	streamOpen       bool
+	nodeSent         bool // only a stream's first request has the node
+	pendingAcks      []*discoveryv3.DeltaDiscoveryRequest
+	inflightResponse *inflightResponse
+	cleanResource    func(typeURL string, value []byte) []byte // Config.Clean
+
+	warnings []string // messages for the Client to log
+}
+
+// newStateMachine returns a state machine that subscribes to all resources of
+// the types in wildcard. For the types in digestOnly it stores only the SHA-256
+// digest of each resource.
+func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMachine {
+	m := &stateMachine{node: node, subsByType: make(map[string]*subscription)}
+	for _, url := range wildcard {
+		m.getOrCreateSubscription(url).wildcard = true
+	}
+	for _, url := range digestOnly {
+		m.getOrCreateSubscription(url).digestOnly = true
+	}
+	return m
+}
+
+// getOrCreateSubscription returns the subscription for typeURL, and creates it
+// if necessary.
+func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
+	s, ok := m.subsByType[typeURL]
+	if !ok {
+		s = newSubscription(typeURL)
+		m.subsByType[typeURL] = s
+		m.subsInPushOrder = append(m.subsInPushOrder, s)
+		slices.SortFunc(m.subsInPushOrder, func(a, b *subscription) int {
+			return cmp.Or(cmp.Compare(pushOrderIndex(a.typeURL), pushOrderIndex(b.typeURL)),
+				strings.Compare(a.typeURL, b.typeURL))
+		})
+	}
+	return s
+}
+
+// connect resets the per-stream state for a new stream, on which all
+// subscriptions must be requested again.
+func (m *stateMachine) connect() {
+	m.streamOpen, m.nodeSent, m.pendingAcks = true, false, nil
+	for _, s := range m.subsInPushOrder {
+		s.resetStreamState()
+	}
+}
+
+// disconnect records that the stream has ended. The cached resources remain
+// active.
+func (m *stateMachine) disconnect() {
+	m.streamOpen, m.pendingAcks = false, nil
+}
+
+// takeRequests returns the requests to send now and marks them as sent. The
+// ACKs and NACKs are first, in the order of their responses. They are followed
+// by one request for each type whose subscription has changed, or two if a name
+// was unsubscribed and subscribed again; see subscription.takeRequests.
+func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
+	if !m.streamOpen || m.inflightResponse != nil {
+		return nil
+	}
+	out := m.pendingAcks
+	m.pendingAcks = nil
+	for _, s := range m.subsInPushOrder {
+		out = append(out, s.takeRequests()...)
+	}
+	if len(out) > 0 && !m.nodeSent {
+		out[0].Node, m.nodeSent = m.node, true
+	}
+	return out
+}
+
+// setNames replaces the set of subscribed names for typeURL with names.
+func (m *stateMachine) setNames(typeURL string, names []string) {
+	s := m.namedSubscription(typeURL)
+	keep := make(map[string]bool, len(names))
+	for _, n := range names {
+		keep[n] = true
+		m.addName(s, n)
+	}
+	for n := range s.wantedNames {
+		if !keep[n] {
+			s.remove(n)
+		}
+	}
+}
+
+// subscribe adds names to the subscription for typeURL.
+func (m *stateMachine) subscribe(typeURL string, names []string) {
+	s := m.namedSubscription(typeURL)
+	for _, n := range names {
+		m.addName(s, n)
+	}
+}
+
+// unsubscribe removes names from the subscription for typeURL.
+func (m *stateMachine) unsubscribe(typeURL string, names []string) {
+	s := m.namedSubscription(typeURL)
+	for _, n := range names {
+		s.remove(n)
+	}
+}
+
+// addName subscribes s to name, unless the protocol treats name as a wildcard.
+// Names are taken from the configuration, and a cluster named "*" must not
+// subscribe the client to the endpoints of the whole mesh.
+func (m *stateMachine) addName(s *subscription, name string) {
+	if name == "" || name == "*" {
+		m.warnf("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS",
+			ShortType(s.typeURL), name)
+		return
+	}
+	s.add(name)
+}
+
+// namedSubscription returns the subscription for a type that is subscribed to
+// by name. It panics for a wildcard type, because that is a programming error.
+func (m *stateMachine) namedSubscription(typeURL string) *subscription {
+	s := m.getOrCreateSubscription(typeURL)
+	if s.wildcard {
+		panic("xdsclient: " + typeURL + " has a wildcard subscription; its resources cannot be subscribed to by name")
+	}
+	return s
+}
