@@ -61,7 +61,8 @@ func TestOversizedBuffersAreNotPooled(t *testing.T) {
 	for _, capacity := range []int{maxPooledBufferCapacity, maxPooledBufferCapacity + 1} {
 		var pool sync.Pool
 		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)},
-			&headerLineCache{values: make([]string, 1, capacity)}, &headerLineCache{joinedValues: make([]byte, 1, capacity)}
+			&headerLineCache{values: make([]string, 1, capacity)},
+			&headerLineCache{joinedValues: make([]byte, 1, capacity)}
 		c.release(&pool)
 		values.release(&pool)
 		joined.release(&pool)

@@ -100,7 +100,9 @@ func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressTex
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.matchAppendedText(func(b []byte) []byte { return strconv.AppendUint(b, uint64(port), 10) }, &c.Pattern, r)
+		return e.matchAppendedText(func(b []byte) []byte {
+			return strconv.AppendUint(b, uint64(port), 10)
+		}, &c.Pattern, r)
 	}
 	return e.matchAppendedText(addr.AppendTo, &c.Pattern, r) ||
 		r == possibleMatch && addr.Is4In6() && e.matchAppendedText(addr.Unmap().AppendTo, &c.Pattern, r)

@@ -78,7 +78,9 @@ func TestIPv4MappedAddress(t *testing.T) {
 	mapped := netip.MustParseAddr("::ffff:10.0.0.1")
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	other := []netip.Prefix{netip.MustParsePrefix("11.0.0.0/8")}
-	r := &Request{RemoteIP: mapped, FilterState: mapFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"}}
+	r := &Request{
+		RemoteIP: mapped, FilterState: mapFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"},
+	}
 	for _, c := range []struct {
 		name                string
 		clause              Clause

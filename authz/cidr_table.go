@@ -17,7 +17,9 @@ type cidrTable struct {
 
 func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	n := len(entries)
-	t := &cidrTable{prefixes: make([]netip.Prefix, 0, n), parentIndexes: make([]int32, n), entries: make([]indexEntry, n)}
+	t := &cidrTable{
+		prefixes: make([]netip.Prefix, 0, n), parentIndexes: make([]int32, n), entries: make([]indexEntry, n),
+	}
 	for text := range entries {
 		t.prefixes = append(t.prefixes, decodeCIDR(text))
 	}

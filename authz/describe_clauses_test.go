@@ -223,7 +223,8 @@ func TestDescribePeerClauses(t *testing.T) {
 			`filter state io.istio.peer_principal: expected "a", got unknown (ambiguous)`,
 		},
 		{
-			&FilterStateIs{PeerPrincipal, a}, Request{PeerUnknown: true, FilterState: mapFilterState{PeerPrincipal: "b"}},
+			&FilterStateIs{PeerPrincipal, a},
+			Request{PeerUnknown: true, FilterState: mapFilterState{PeerPrincipal: "b"}},
 			`filter state io.istio.peer_principal: expected "a", got "b"`,
 		},
 		{&FilterStateIs{"k", a}, Request{PeerUnknown: true}, `filter state k: expected "a", got absent`},

@@ -139,7 +139,8 @@ func (w policyGenerator) clause(depth int) Clause {
 		return &FilterStateIP{w.randomWord(), []netip.Prefix{w.randomCIDR()}, w.IntN(2) == 0}
 	case 8:
 		test := ValueAnyOf{
-			&ValueString{w.randomPattern()}, &ValueListHas{&ValueString{w.randomPattern()}}, ValuePresent(w.IntN(2) == 0),
+			&ValueString{w.randomPattern()}, &ValueListHas{&ValueString{w.randomPattern()}},
+			ValuePresent(w.IntN(2) == 0),
 		}
 		return &MetadataIs{DynamicMetadata, "f", []string{w.randomWord()}, test[w.IntN(3)], w.IntN(2) == 0}
 	}
@@ -184,14 +185,17 @@ func (w policyGenerator) request() *Request {
 		panic(err)
 	}
 	claims := &structpb.Struct{
-		Fields: map[string]*structpb.Value{"a": structpb.NewStringValue(w.randomWord()), "b": structpb.NewListValue(list)},
+		Fields: map[string]*structpb.Value{
+			"a": structpb.NewStringValue(w.randomWord()), "b": structpb.NewListValue(list),
+		},
 	}
 	return &Request{
 		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.randomWord(),
 		Headers:     mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
 		FilterState: mapFilterState{"a": w.randomWord(), "b": w.filterStateAddr()}, Metadata: fixedMetadata{claims},
-		Peer: []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)], ServerName: w.randomWord(),
-		SourceIP: w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(),
+		Peer:       []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
+		ServerName: w.randomWord(),
+		SourceIP:   w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(),
 		AlsoRemoteIP: w.ambiguousAddr(),
 		Destination:  netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
 	}

@@ -131,7 +131,9 @@ func ExampleChain() {
 			Shadow: compileSet(authz.Allow, namedPolicy("products-only", under("/products"), web)),
 		},
 	}
-	r := &authz.Request{HTTP: true, Method: "GET", FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web")}
+	r := &authz.Request{
+		HTTP: true, Method: "GET", FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web"),
+	}
 	for _, r.Path = range []string{"/admin/users", "/account/7"} {
 		v := chain.Decide(r)
 		fmt.Println(r.Path, "allowed:", v.Allowed, "by", v.Policy)

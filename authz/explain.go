@@ -153,7 +153,8 @@ func (e *requestEvaluation) selectTopPolicies(policies []compiledPolicy, first, 
 		case i == first:
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
-			ranked[i].distance = 1 + clausesToChange(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
+			ranked[i].distance = 1 +
+				clausesToChange(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })

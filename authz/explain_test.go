@@ -148,7 +148,8 @@ func TestNearestPolicy(t *testing.T) {
 // then other matching policies, then the nearest ones, and that it lists them
 // in evaluation order.
 func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWithClauses("p", headerIsOne("a"), headerIsOne("b")), policyWithClauses("q", headerIsOne("c")),
+	s := mustCompileSet(Allow, policyWithClauses("p", headerIsOne("a"), headerIsOne("b")),
+		policyWithClauses("q", headerIsOne("c")),
 		policyWithClauses("r", headerIsOne("d")), policyWithClauses("s", headerIsOne("e")))
 	for _, c := range []struct {
 		request *Request

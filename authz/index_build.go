@@ -36,7 +36,9 @@ type policySetIndexer struct {
 // minPolicies of them. It also builds an index for every Or that has at least
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
-	b := &policySetIndexer{minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, extractor: newIndexKeyExtractor()}
+	b := &policySetIndexer{
+		minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, extractor: newIndexKeyExtractor(),
+	}
 	for i := range s.policies {
 		p := &s.policies[i]
 		p.permissions, p.principals = b.indexOrClauses(p.permissions), b.indexOrClauses(p.principals)
@@ -210,7 +212,9 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 	tables := make(map[lookupTableID]*indexLookupTable, len(sizes))
 	keys := make(map[lookupTableID]map[string]indexEntry, len(sizes))
 	for id, size := range sizes {
-		tables[id], keys[id] = &indexLookupTable{attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, firstMemberPosition: -1},
+		tables[id], keys[id] = &indexLookupTable{
+			attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, firstMemberPosition: -1,
+		},
 			make(map[string]indexEntry, size)
 	}
 	firstGroup := len(w.memberGroups)
@@ -236,7 +240,8 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
 	slices.SortFunc(n.tables, func(a, b indexLookupTable) int {
-		return cmp.Or(cmp.Compare(a.firstMemberPosition, b.firstMemberPosition), cmp.Compare(a.attributeIndex, b.attributeIndex),
+		return cmp.Or(cmp.Compare(a.firstMemberPosition, b.firstMemberPosition),
+			cmp.Compare(a.attributeIndex, b.attributeIndex),
 			cmp.Compare(a.keyMatchKind, b.keyMatchKind))
 	})
 	return n

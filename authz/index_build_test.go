@@ -74,7 +74,8 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
 		var got []string
 		for _, table := range s.index.root.tables {
-			got = append(got, fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.firstMemberPosition))
+			got = append(got,
+				fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.firstMemberPosition))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
@@ -144,7 +145,9 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(maxIndexedAttributes+2, func(i int) Clause {
 		return headerIs(fmt.Sprint(min(i, maxIndexedAttributes)), i)
 	})...)
-	if !slices.ContainsFunc(s.indexedAttributes, func(a indexedAttribute) bool { return a.name == fmt.Sprint(maxIndexedAttributes) }) {
+	if !slices.ContainsFunc(s.indexedAttributes, func(a indexedAttribute) bool {
+		return a.name == fmt.Sprint(maxIndexedAttributes)
+	}) {
 		t.Error("the one header that two policies ask about is not looked up")
 	}
 }

@@ -156,7 +156,8 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
 		}
-		return x.singleKeyCondition(indexedAttribute{kind: attrPort}, keyPort, string([]byte{byte(c.From >> 8), byte(c.From)}))
+		return x.singleKeyCondition(indexedAttribute{kind: attrPort}, keyPort,
+			string([]byte{byte(c.From >> 8), byte(c.From)}))
 	}
 	return nil
 }
@@ -332,7 +333,9 @@ func (x *indexKeyExtractor) extractPattern(a indexedAttribute, p *Pattern) []ind
 		if p.regex.re != nil {
 			return x.affixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.extractOr(len(p.regex.globs), func(i int) []indexCondition { return x.extractGlob(a, &p.regex.globs[i]) })
+		return x.extractOr(len(p.regex.globs), func(i int) []indexCondition {
+			return x.extractGlob(a, &p.regex.globs[i])
+		})
 	}
 	return nil
 }
@@ -369,7 +372,8 @@ func (x *indexKeyExtractor) extractGlob(a indexedAttribute, g *glob) []indexCond
 	}{{attrNamespace, spiffeNamespaceMarker}, {attrServiceAccount, spiffeServiceAccountMarker}} {
 		for i, literal := range g.literals {
 			if segment, ok := findSegmentAfterMarker(literal, part.marker, i == last); ok {
-				all = append(all, x.singleKeyCondition(indexedAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
+				all = append(all,
+					x.singleKeyCondition(indexedAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
 				break
 			}
 		}

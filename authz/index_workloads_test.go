@@ -126,7 +126,9 @@ func allWorkloads() []policySetWorkload {
 		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
 		{name: "namespaces", buildClauses: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
-		}, buildRequest: func(n int) *authz.Request { return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1)) }},
+		}, buildRequest: func(n int) *authz.Request {
+			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1))
+		}},
 		{name: "service-accounts", buildClauses: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"),
 				principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
@@ -180,15 +182,16 @@ func allWorkloads() []policySetWorkload {
 			r.Headers = &singleHeader{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
 			return r
 		}},
-		{name: "repeated-header", action: authz.Deny, buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-		}, buildRequest: func(n int) *authz.Request {
-			r := newGetRequest("/x", web)
-			r.Headers = &singleHeader{
-				"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
-			}
-			return r
-		}},
+		{name: "repeated-header", action: authz.Deny,
+			buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
+			}, buildRequest: func(n int) *authz.Request {
+				r := newGetRequest("/x", web)
+				r.Headers = &singleHeader{
+					"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
+				}
+				return r
+			}},
 		{name: "repeated-header-elsewhere", action: authz.Deny,
 			// Most policies test another attribute.
 			buildClauses: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {

@@ -153,7 +153,8 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 			if _, err := Compile(Allow, []Policy{policyWithClauses("p", clause)}); err == nil || err.Error() != want {
 				t.Errorf("Compile: %v, want %s", err, want)
 			}
-			if _, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", clause)}}); err == nil || err.Error() != want {
+			if _, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", clause)}}); err == nil ||
+				err.Error() != want {
 				t.Errorf("CompileOrdered: %v, want %s", err, want)
 			}
 		}
@@ -204,7 +205,8 @@ func TestSimplify(t *testing.T) {
 func TestCompileCopiesDeeply(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})
-	s := mustCompileSet(Allow, policyWithClauses("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
+	s := mustCompileSet(Allow,
+		policyWithClauses("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
 	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
 	r := requestWithClaim("a")
 	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapFilterState{"k": "10.0.0.1"}

@@ -72,7 +72,8 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 		}
 		for _, policy := range []Policy{{}, all[policies/2]} { // no policy matches, or one does
 			r := &countingAttributes{
-				mapHeaders: mapHeaders{"x-a": numberedHeaderLines("a", lines)}, mapFilterState: mapFilterState{"k": "none"},
+				mapHeaders:     mapHeaders{"x-a": numberedHeaderLines("a", lines)},
+				mapFilterState: mapFilterState{"k": "none"},
 			}
 			if policy.Name != "" {
 				r.mapFilterState["k"] = fmt.Sprintf("z%03d", policies/2)
@@ -154,7 +155,9 @@ func BenchmarkRepeatedHeaders(b *testing.B) {
 	s := mustCompileSet(Deny, all...)
 	for _, lines := range []int{1, 10, 50} {
 		r := &Request{
-			HTTP: true, Headers: mapHeaders{"x-a": numberedHeaderLines("a", lines), "x-b": numberedHeaderLines("b", lines)},
+			HTTP: true, Headers: mapHeaders{
+				"x-a": numberedHeaderLines("a", lines), "x-b": numberedHeaderLines("b", lines),
+			},
 		}
 		b.Run(fmt.Sprint("lines-", lines), func(b *testing.B) {
 			for b.Loop() {

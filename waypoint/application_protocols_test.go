@@ -232,7 +232,9 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 	}))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	for name, c := range map[string]*http.Client{"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr)} {
+	for name, c := range map[string]*http.Client{
+		"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
+	} {
 		resp, err := c.Get("http://helloworld:5000/hello")
 		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)

@@ -43,7 +43,8 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		m.setEndpoints(httpClusterName, podV1IP+":5000")
 		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		for _, c := range []*http.Client{
-			m.newHBONEClient("sleep").http1Client(httpServiceAddr), m.newHBONEClient("sleep").http2Client(httpServiceAddr),
+			m.newHBONEClient("sleep").http1Client(httpServiceAddr),
+			m.newHBONEClient("sleep").http2Client(httpServiceAddr),
 		} {
 			for range 2 {
 				if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {

@@ -238,7 +238,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				if held > 0 && !strings.HasPrefix(holder.name, "Lua") || held > luaStates || heap > budget/2 {
 					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)
 				}
-				if active, queued := m.server.ActiveRequests(), m.server.BufferBudget().QueuedBytes(); active+queued > 0 {
+				if active, queued := m.server.ActiveRequests(),
+					m.server.BufferBudget().QueuedBytes(); active+queued > 0 {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
 				return checkNoGoroutinesIn(

@@ -28,7 +28,8 @@ func (s *Server) compilerOptions() config.Options {
 			return s.secrets.SecretError(name)
 		},
 		Filters: builtin.Registry(builtin.Dependencies{
-			Format: out.formatOptions, Stats: out.registry.Stats, Mesh: out.registry.Mesh, Peer: s.peerResolver.peerByAddr,
+			Format: out.formatOptions, Stats: out.registry.Stats, Mesh: out.registry.Mesh,
+			Peer:    s.peerResolver.peerByAddr,
 			Network: s.cfg.Network, Audit: out.logFiles.Stdout(),
 			Decisions: out.registry.Decisions, Denials: out.denialLogger, Clusters: s.clusters,
 			Node: s.cfg.Node.GetCluster(), Log: s.log, Outages: &s.calloutOutages,

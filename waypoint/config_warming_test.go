@@ -46,7 +46,8 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	if len(m.server.CompiledConfig().WarmingChains) != 1 {
 		t.Error("the policy took effect only after the wait for the module")
 	}
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello",
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+		"http://helloworld/hello",
 		""); status != 200 {
 		t.Errorf("the warming Service returned %d, want 200", status)
 	}
@@ -82,7 +83,8 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 		m.ads.withholdResource("")
 		m.setEndpoints(httpClusterName, podV2IP+":5000")
 	}()
-	status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello", "")
+	status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+		"http://helloworld/hello", "")
 	if status != 200 || !strings.Contains(body, "v2") {
 		t.Errorf("got %d %q, want a response from the new endpoint", status, body)
 	}

@@ -109,10 +109,12 @@ func (s configFeatureList) hasKind(kind featureSupportKind) bool {
 
 var serviceFeatures = []configFeature{
 	{"DENY /a", featureSupported,
-		addHTTPFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
-			Rule: &matcherv3.PathMatcher_Path{
-				Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
-			}}}})), nil, effectOther},
+		addHTTPFilterEdit(denyFilter(&rbacv3.Permission{
+			Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
+				Rule: &matcherv3.PathMatcher_Path{
+					Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
+				}}},
+		})), nil, effectOther},
 	{
 		"DENY POST", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
 		nil, effectOther,
@@ -155,9 +157,13 @@ var serviceFeatures = []configFeature{
 		"an external processor", featureUnsupported, addHTTPFilterEdit(
 			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther,
 	},
-	{"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
 	{
-		"OAuth", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
+		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
+		nil, effectOther,
+	},
+	{
+		"OAuth", featureUnsupported,
+		addHTTPFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
 		nil, effectOther,
 	},
 	{
@@ -218,7 +224,10 @@ var connectListenerFeatures = []configFeature{
 		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
 	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
-	{"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
+	{
+		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
+		nil, effectOther,
+	},
 }
 
 var invalidRegexMatch = &routev3.RouteMatch{

@@ -80,7 +80,9 @@ const (
 // expectedOutcome returns the required effect of the last push on the open
 // session of the given kind to s. fresh is the result of the same request on a
 // waypoint that started with the new configuration.
-func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, freshResult sessionAdmissionResult) sessionOutcome {
+func (x *pushSimulation) expectedOutcome(
+	kind string, s *simulatedService, freshResult sessionAdmissionResult,
+) sessionOutcome {
 	isHTTP := kind != "TCP"
 	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
 		s.features.namesWithEffect(effectGuard, effectRewrite)
@@ -119,7 +121,9 @@ func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh
 // during the push, and then opens the missing sessions. c is a client of a
 // freshly started waypoint. long holds the clients of the waypoint that
 // received the push, by session kind.
-func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient) {
+func (x *pushSimulation) checkSessions(
+	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
+) {
 	s := x.services[service]
 	for kind, open := range sessionOpeners {
 		reference, freshResult := open(c, service)
@@ -141,7 +145,8 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 			}
 			// Keep a session for the next push only if this one has not
 			// affected it.
-			unaffected := want == sessionContinues && freshResult == sessionAdmitted && kind != sessionKindAwaitingResponse &&
+			unaffected := want == sessionContinues && freshResult == sessionAdmitted &&
+				kind != sessionKindAwaitingResponse &&
 				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
 					s.features.namesWithEffect(effectGuard, effectRewrite))
 			if unaffected {
@@ -152,7 +157,8 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 		got := s.openSession(kind, existingClients[kind], service)
 		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
 			(!s.features.hasKind(featureInvalid) || got == sessionAdmitted) {
-			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got, freshResult, s.features)
+			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got,
+				freshResult, s.features)
 		}
 	}
 }

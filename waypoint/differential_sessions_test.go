@@ -58,7 +58,9 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 
 const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 
-func http1SessionOpener(request, headers string, want int) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
+func http1SessionOpener(
+	request, headers string, want int,
+) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
 	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":5000")
 		if err != nil {

@@ -73,7 +73,8 @@ func TestDrain(t *testing.T) {
 	}
 	// Clients that have not yet seen the endpoint's removal are still served on
 	// a new connection.
-	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello",
+	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
+		"http://helloworld:5000/hello",
 		""); s != 200 || b != "done" {
 		t.Errorf("a late client: %d %q", s, b)
 	}

@@ -103,7 +103,8 @@ func TestBadConfiguration(t *testing.T) {
 		return m
 	}
 	get := func(t *testing.T, m *testMesh) (int, string) {
-		return doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello", "")
+		return doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+			"http://helloworld:5000/hello", "")
 	}
 
 	t.Run("unknown filter", func(t *testing.T) {
@@ -167,7 +168,8 @@ func TestBadConfiguration(t *testing.T) {
 func TestMalformedRequests(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	var reached atomic.Int64
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) })))
+	m.startHBONEPod(podV1IP,
+		httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) })))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
@@ -219,7 +221,9 @@ func TestMalformedRequests(t *testing.T) {
 func TestMalformedBody(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP,
-		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+		})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
@@ -243,7 +247,9 @@ func TestMalformedBody(t *testing.T) {
 func TestTruncatedRequestBody(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP,
-		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+		})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)

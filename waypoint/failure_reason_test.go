@@ -78,7 +78,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 					t.Errorf("no %s", want)
 				}
 			}
-			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason || all[0].Count != 1 {
+			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason ||
+				all[0].Count != 1 {
 				t.Errorf("%+v", all)
 			}
 		})

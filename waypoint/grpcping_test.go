@@ -58,7 +58,9 @@ func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 		c := m.newHBONEClient(account)
 		conn, err := grpc.NewClient("passthrough:///helloworld",
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(grpcServiceAddr) }),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+				return c.openTunnel(grpcServiceAddr)
+			}),
 			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })

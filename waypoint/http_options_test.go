@@ -143,9 +143,10 @@ func TestResponseHeaderLimits(t *testing.T) {
 		fields uint32
 		want   int
 	}{{50, 502}, {200, 200}} {
-		m.editClusterHTTP1Options(httpClusterName, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
-			o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
-		})
+		m.editClusterHTTP1Options(httpClusterName,
+			func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+				o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
+			})
 		testutil.Eventually(t, fmt.Sprintf("%d with %d fields", limit.want, limit.fields), func() error {
 			if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != limit.want {
 				return errConditionNotMet
@@ -250,15 +251,16 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // arrives, and that a mirror that does not read the body does not block the
 // original request.
 func TestMirrorStreamsRequestBody(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
-		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
-			for _, r := range v.GetRoutes() {
-				if a := r.GetRoute(); a != nil {
-					a.RequestMirrorPolicies = []*routev3.RouteAction_RequestMirrorPolicy{{Cluster: "mirror"}}
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
+		editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			for _, v := range h.GetRouteConfig().GetVirtualHosts() {
+				for _, r := range v.GetRoutes() {
+					if a := r.GetRoute(); a != nil {
+						a.RequestMirrorPolicies = []*routev3.RouteAction_RequestMirrorPolicy{{Cluster: "mirror"}}
+					}
 				}
 			}
-		}
-	}))
+		}))
 	copies := make(chan string, 10)
 	m.startPlainPod("10.244.0.9:80", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/stuck" {
@@ -272,7 +274,9 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("mirror", "10.244.0.9", 80)})
 	m.startHBONEPod(podV1IP,
-		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+		})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)

@@ -162,7 +162,8 @@ func TestPushDuringAuthorization(t *testing.T) {
 		"a DENY policy":      {denyRequestsEdit(t, "/hello/pay"), 403},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
+				editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			var calls atomic.Int64
@@ -237,7 +238,8 @@ func TestPerRouteGuardChange(t *testing.T) {
 				Override: &httpauthzv3.ExtAuthzPerRoute_Disabled{Disabled: true}})
 		})
 	}
-	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
+		editHTTPManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

@@ -311,8 +311,9 @@ func newFakeADS(t *testing.T) *fakeADS {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	a := &fakeADS{
-		t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{}, resourcesChanged: make(chan struct{}),
-		ackCounts: map[string]int{},
+		t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{},
+		resourcesChanged: make(chan struct{}),
+		ackCounts:        map[string]int{},
 	}
 	a.serve(l)
 	t.Cleanup(func() { a.server.Stop() })

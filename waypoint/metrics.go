@@ -37,7 +37,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gauge,
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
 				"if the previous version is still active, or nobody if the resource fails closed."},
-		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Collect: s.collectUnappliedConfigAge, Type: gauge,
+		{Name: "config_behind_seconds", Labels: []string{"part", "serves"},
+			Collect: s.collectUnappliedConfigAge, Type: gauge,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
 				"are exported."},
 		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gauge,

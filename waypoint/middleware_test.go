@@ -70,7 +70,9 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			}
 			deniedStreams, allowed := begin("/hello/refused"), begin("/hello/allowed")
 
-			m.pushAndWait(t, func() { m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
+			m.pushAndWait(t, func() {
+				m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`)
+			})
 			m.pushAndWait(t, func() { m.editMainListener(denyRequestsEdit(t, "/hello/refused")) })
 			for i, o := range deniedStreams {
 				if _, err := o.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
@@ -105,7 +107,8 @@ func TestCustomRateLimitFilterIsKept(t *testing.T) {
 	}))
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello",
+	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+		"http://helloworld/hello",
 		""); status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
 	}

@@ -225,8 +225,12 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 // HTTP chain, and the removal of the Service.
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 	for what, deny := range map[string]func(m *testMesh){
-		"on the CONNECT":               func(m *testMesh) { m.editListener("connect_terminate", denyRequestsEdit(t, "")) },
-		"for connections to the port":  func(m *testMesh) { m.editListener("connect_terminate", denyConnectionsEdit(t)) },
+		"on the CONNECT": func(m *testMesh) {
+			m.editListener("connect_terminate", denyRequestsEdit(t, ""))
+		},
+		"for connections to the port": func(m *testMesh) {
+			m.editListener("connect_terminate", denyConnectionsEdit(t))
+		},
 		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(denyConnectionsEdit(t)) },
 		"none: the service has left":   func(m *testMesh) { m.editMainListener(removeServiceEdit(t)) },
 	} {
@@ -238,7 +242,9 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			c := m.newHBONEClient("sleep")
-			clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr)}
+			clients := map[string]*http.Client{
+				"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
+			}
 			for _, h := range clients {
 				if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 					t.Fatal(s)
@@ -290,7 +296,9 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr)}
+	clients := map[string]*http.Client{
+		"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
+	}
 	// send sends a request with an underscore in a header or trailer name, and
 	// returns the response's status and body.
 	send := func(h *http.Client, trailer bool) string {

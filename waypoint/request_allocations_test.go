@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	simpleGETRequest       = "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
+	simpleGETRequest = "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nUser-Agent: curl/8.5.0\r\nAccept: " +
+		"*/*\r\n\r\n"
 	simpleResponseBodySize = 500
 )
 

@@ -90,8 +90,9 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	m.startPlainPod("10.9.9.9:9411", collector)
 	m.ads.setRawResource("c//Pod/default/sleep", workloadTypeURL,
 		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setRawResource("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
-		"helloworld", "helloworld", "v1", 10, 244, 0, 2))
+	m.ads.setRawResource("c//Pod/default/hw", workloadTypeURL,
+		encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
+			"helloworld", "helloworld", "v1", 10, 244, 0, 2))
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

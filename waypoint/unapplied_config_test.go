@@ -77,7 +77,8 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	m.waitForNewConfig(t, before)
 	m.waitForNACK(t, "main_internal", httpChainName, "my.processor", "it fails closed")
 	get("/hello", 500)
-	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChainName +
+	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
+		httpChainName +
 		`",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")
 	}

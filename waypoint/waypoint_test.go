@@ -348,11 +348,13 @@ func TestSniffedPort(t *testing.T) {
 	}
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	if status, body := doRequest(t, c.http1Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+	if status, body := doRequest(t, c.http1Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x",
+		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1: %d %q", status, body)
 	}
-	if status, body := doRequest(t, c.http2Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+	if status, body := doRequest(t, c.http2Client(sniffedServiceAddr), "GET", "http://helloworld:7000/x",
+		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/2: %d %q", status, body)
 	}

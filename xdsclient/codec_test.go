@@ -75,7 +75,8 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		t.Fatal(err)
 	}
 	cases = append(cases,
-		protowire.AppendBytes(protowire.AppendTag(nil, responseResourcesField, protowire.BytesType), append(one, other...)))
+		protowire.AppendBytes(protowire.AppendTag(nil, responseResourcesField, protowire.BytesType),
+			append(one, other...)))
 	good := 0
 	random := rand.New(rand.NewPCG(2, 2))
 	for _, raw := range cases {

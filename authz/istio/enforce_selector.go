@@ -78,7 +78,8 @@ func (e *enforcementQuery) checkGatewaysInScope() {
 		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		for j, r := range e.policy.Spec.GetRules() {
 			if fields := clientFields(r); e.isAllow() && len(fields) > 0 {
-				e.addPitfall(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]), g.toObject(), g.Name)
+				e.addPitfall(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
+					g.toObject(), g.Name)
 				break
 			}
 		}

@@ -83,7 +83,9 @@ func (r *Rules) customFilters() (out []rbacFilter) {
 }
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
-	return &httprbacv3.RBAC{Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix}
+	return &httprbacv3.RBAC{
+		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
+	}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {

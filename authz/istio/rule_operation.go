@@ -32,14 +32,19 @@ func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operati
 			fieldPath: path + ".paths", values: o.GetPaths(), notValues: o.GetNotPaths(), httpOnly: true,
 			buildValueMatcher: pathPermission,
 		},
-		{fieldPath: path + ".ports", values: o.GetPorts(), notValues: o.GetNotPorts(), buildValueMatcher: portPermission},
+		{
+			fieldPath: path + ".ports", values: o.GetPorts(), notValues: o.GetNotPorts(),
+			buildValueMatcher: portPermission,
+		},
 	}
 }
 
 // permissionCondition translates c, a condition on an attribute of the
 // requested operation. It returns false if the condition tests any other
 // attribute.
-func translatePermissionCondition(path string, c *securityv1beta1.Condition) (f ruleField[*rbacv3.Permission], ok bool) {
+func translatePermissionCondition(
+	path string, c *securityv1beta1.Condition,
+) (f ruleField[*rbacv3.Permission], ok bool) {
 	f = ruleField[*rbacv3.Permission]{fieldPath: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
 	case key == "destination.ip":

@@ -32,8 +32,9 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 			notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), buildValueMatcher: t.identityPrincipal,
 		},
 		{
-			fieldPath: path + ".requestPrincipals", values: s.GetRequestPrincipals(), notValues: s.GetNotRequestPrincipals(),
-			httpOnly: true, buildListMatcher: jwtPrincipal,
+			fieldPath: path + ".requestPrincipals", values: s.GetRequestPrincipals(),
+			notValues: s.GetNotRequestPrincipals(),
+			httpOnly:  true, buildListMatcher: jwtPrincipal,
 		},
 		{
 			fieldPath: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(),

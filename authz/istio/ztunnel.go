@@ -115,7 +115,8 @@ func l4SourceFields(s *securityv1beta1.Source) []policyListField {
 // only for HTTP traffic.
 func httpFields(r *securityv1beta1.Rule) (out []string) {
 	for i, to := range r.GetTo() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(to.GetOperation()))...)
+		out = append(out,
+			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(to.GetOperation()))...)
 	}
 	for i, from := range r.GetFrom() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), jwtSourceFields(from.GetSource()))...)

@@ -208,7 +208,8 @@ func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
 			return err
 		}
 		f.EnforcedAudit, f.EnforcedPolicies = enforced.audit, enforced.policyNames()
-		f.logHintAlways, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log, enforced.hasLogAction
+		f.logHintAlways, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
+			enforced.hasLogAction
 	}
 	if shadow != nil {
 		if f.Shadow, err = shadow.compile(); err != nil {

@@ -108,7 +108,8 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key], extendConditionPath(path, in.exactValueClause(key)),
+			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key],
+				extendConditionPath(path, in.exactValueClause(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}

@@ -15,7 +15,9 @@ import (
 
 // addCustomMatcher appends the rules for a custom matcher. Envoy provides two
 // for HTTP: one for IP address ranges and one for domains.
-func (t *matcherTreeFlattener) addCustomMatcher(config *anypb.Any, in *matcherInput, path []authz.Clause, depth int) error {
+func (t *matcherTreeFlattener) addCustomMatcher(
+	config *anypb.Any, in *matcherInput, path []authz.Clause, depth int,
+) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
 	switch {
@@ -44,7 +46,9 @@ type addressRange struct {
 // addIPMatcher appends the rules for an IPMatcher. Longer prefixes take
 // precedence, and prefixes of equal length keep their order. An exclusive range
 // matches only if it is the first that contains the address.
-func (t *matcherTreeFlattener) addIPMatcher(m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int) error {
+func (t *matcherTreeFlattener) addIPMatcher(
+	m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int,
+) error {
 	var all []addressRange
 	for i, rm := range m.GetRangeMatchers() {
 		for j, r := range rm.GetRanges() {

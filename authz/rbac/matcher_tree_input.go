@@ -173,7 +173,8 @@ func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matche
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*networkv3.DynamicMetadataInput_PathSegment_Key)
 		if !ok {
-			return nil, wrapFieldError(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
+			return nil, wrapFieldError(fmt.Sprintf("path[%d]", i),
+				errors.New("each metadata path segment must have a key"))
 		}
 		path = append(path, key.Key)
 	}

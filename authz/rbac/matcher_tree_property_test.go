@@ -238,7 +238,8 @@ func (p concreteRequest) String() string {
 		}
 		return fmt.Sprintf("%q", *s)
 	}
-	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.headerX), show(p.headerY), show(p.sourceIP),
+	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.headerX), show(p.headerY),
+		show(p.sourceIP),
 		show(p.sni), show(p.uriSANs), p.tls)
 }
 

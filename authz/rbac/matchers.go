@@ -165,7 +165,8 @@ func translateMetadataMatcher(m *matcherv3.MetadataMatcher, from authz.MetadataS
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*matcherv3.MetadataMatcher_PathSegment_Key)
 		if !ok {
-			return nil, wrapFieldError(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
+			return nil, wrapFieldError(fmt.Sprintf("path[%d]", i),
+				errors.New("each metadata path segment must have a key"))
 		}
 		c.Path = append(c.Path, key.Key)
 	}

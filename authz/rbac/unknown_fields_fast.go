@@ -60,7 +60,8 @@ var errFastCheckInconclusive = errors.New("not surely valid")
 func policyHasOnlyKnownFields(p *rbacv3.Policy) bool {
 	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
 		p.GetCelConfig() == nil &&
-		allSatisfy(p.GetPermissions(), permissionHasOnlyKnownFields) && allSatisfy(p.GetPrincipals(), principalHasOnlyKnownFields)
+		allSatisfy(p.GetPermissions(), permissionHasOnlyKnownFields) &&
+		allSatisfy(p.GetPrincipals(), principalHasOnlyKnownFields)
 }
 
 // hasNoUnknownFields reports whether m itself has no unknown fields. It does
@@ -105,9 +106,11 @@ func principalHasOnlyKnownFields(p *rbacv3.Principal) bool {
 	}
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
-		return id.AndIds != nil && hasNoUnknownFields(id.AndIds) && allSatisfy(id.AndIds.GetIds(), principalHasOnlyKnownFields)
+		return id.AndIds != nil && hasNoUnknownFields(id.AndIds) &&
+			allSatisfy(id.AndIds.GetIds(), principalHasOnlyKnownFields)
 	case *rbacv3.Principal_OrIds:
-		return id.OrIds != nil && hasNoUnknownFields(id.OrIds) && allSatisfy(id.OrIds.GetIds(), principalHasOnlyKnownFields)
+		return id.OrIds != nil && hasNoUnknownFields(id.OrIds) &&
+			allSatisfy(id.OrIds.GetIds(), principalHasOnlyKnownFields)
 	case *rbacv3.Principal_NotId:
 		return principalHasOnlyKnownFields(id.NotId)
 	case *rbacv3.Principal_Any:

@@ -302,7 +302,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 			}
 		})
 	}
-	if err := runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday"); err == nil ||
+	if err := runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
+		"yesterday"); err == nil ||
 		!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("error %v", err)
 	}
@@ -328,7 +329,8 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := checkStaticBinary(binary, "linux/amd64"); err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
+	if _, err := checkStaticBinary(binary, "linux/amd64"); err == nil ||
+		!strings.Contains(err.Error(), "CGO_ENABLED=0") {
 		t.Errorf("error %v", err)
 	}
 }

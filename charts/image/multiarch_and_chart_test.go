@@ -55,7 +55,8 @@ func TestMultiArchIndex(t *testing.T) {
 func TestChartArtifact(t *testing.T) {
 	dir := t.TempDir()
 	out, packed := filepath.Join(dir, "chart.tar"), filepath.Join(dir, "waypoint-9.8.7.tgz")
-	if err := runImageCommand([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out}, ""); err != nil {
+	if err := runImageCommand([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out},
+		""); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := untar(t, readFile(t, out))

@@ -23,10 +23,13 @@ func TestGrowth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g.InputSizes != [3]int{100, 1000, 10000} || g.CostBySize != [3]float64{40, 50.5, 5050} || g.GrowthFactor() != 10 {
+	if g.InputSizes != [3]int{100, 1000, 10000} || g.CostBySize != [3]float64{40, 50.5, 5050} ||
+		g.GrowthFactor() != 10 {
 		t.Errorf("%+v, factor %v", g, g.GrowthFactor())
 	}
-	r := &Report{CostGrowth: []CostGrowth{g, {Description: "flat", InputSizes: g.InputSizes, CostBySize: [3]float64{1, 1, 1}}}}
+	r := &Report{
+		CostGrowth: []CostGrowth{g, {Description: "flat", InputSizes: g.InputSizes, CostBySize: [3]float64{1, 1, 1}}},
+	}
 	if bad := r.CheckTargets(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
 		"10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
 		t.Errorf("%q", bad)

@@ -311,7 +311,8 @@ func (s *measurement) recordResult(r *load.Result, err error) error {
 		o.GeneratorDelayP99Micros = micros(r.ScheduleDelay.Quantile(0.99))
 	}
 	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.Requests)
-	o.ProxyCPUPercent, o.LoadCPUPercent = percent(proxy), percent(s.endUsage.loadGeneratorCPU-s.startUsage.loadGeneratorCPU)
+	o.ProxyCPUPercent, o.LoadCPUPercent = percent(proxy),
+		percent(s.endUsage.loadGeneratorCPU-s.startUsage.loadGeneratorCPU)
 	if len(s.proxyCPUs) > 0 { // otherwise the load would count as noise
 		o.OtherCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
 		if s.sharesLoadCPUs {

@@ -21,12 +21,14 @@ func TestRowsWithEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.Warmup = 50 * time.Millisecond
-	rows := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(), telemetryScenarios()[:2], wrkScenarios(),
+	rows := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
+		telemetryScenarios()[:2], wrkScenarios(),
 		filterScenarios(), []Scenario{
 			{Name: "closed", runLoad: closedLoopLoad(2, 5)}, {Name: "open", runLoad: openLoopLoad(2, 5, 200)},
 			{Name: "churn", runLoad: tunnelChurn(1, 5)},
 			{Name: "bodies", runLoad: downloadLoop(1, 2, 1<<20)},
-			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)}, {Name: "fresh", runLoad: connectionChurn(2)},
+			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
+			{Name: "fresh", runLoad: connectionChurn(2)},
 			{
 				Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
 				runLoad: uploadLoop(1, 2, 1<<20),

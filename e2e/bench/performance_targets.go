@@ -58,7 +58,8 @@ func PerformanceTargets() []PerformanceTarget {
 		},
 		cpuRatioTarget("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
 		{
-			Description: "P99 latency at 5,000 requests/s on one core", ScenarioNames: []string{"open-5000"}, Unit: UnitRatio,
+			Description: "P99 latency at 5,000 requests/s on one core", ScenarioNames: []string{"open-5000"},
+			Unit:  UnitRatio,
 			Limit: 1.0 / 5, IsRatio: true, Noisy: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f("open-5000", ProxyWaypoint)
@@ -75,7 +76,8 @@ func PerformanceTargets() []PerformanceTarget {
 		cpuRatioTarget("CPU per request, each with a new tunnel", "churn", 1.0/6),
 		cpuRatioTarget("CPU per request with a repeated RS256 token", ScenarioJWT, 1.0/5),
 		{
-			Description: "Throughput per core with 1 MiB bodies", ScenarioNames: []string{"bodies-1MiB"}, Unit: UnitRatio,
+			Description: "Throughput per core with 1 MiB bodies", ScenarioNames: []string{"bodies-1MiB"},
+			Unit:  UnitRatio,
 			Limit: 1.3, HigherIsBetter: true, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f("bodies-1MiB", ProxyWaypoint)
@@ -94,7 +96,8 @@ func PerformanceTargets() []PerformanceTarget {
 			Unit:          UnitRatio, Limit: 2, IsRatio: true, measuredValue: stalledLatencyRatio(ProxyWaypoint),
 			referenceValue: stalledLatencyRatio(ProxyEnvoy),
 		},
-		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint", ScenarioHighLatencyUpload),
+		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyUpload),
 		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
 			ScenarioHighLatencyDownload),
 		memoryTarget("Resident memory when idle", ScenarioNoTraffic, 30e6, UnitMegabytes,
@@ -108,7 +111,8 @@ func PerformanceTargets() []PerformanceTarget {
 		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes,
 			func(s *Sample) int64 { return s.Memory.Peak }),
 		{
-			Description: "Startup time with 10,000 services", ScenarioNames: []string{ScenarioManyServices}, Unit: UnitRatio,
+			Description: "Startup time with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
+			Unit:  UnitRatio,
 			Limit: 1.0 / 5, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				a, b := f(ScenarioManyServices, ProxyWaypoint), f(ScenarioManyServices, ProxyEnvoy)
@@ -119,7 +123,8 @@ func PerformanceTargets() []PerformanceTarget {
 			},
 		},
 		{
-			Description: "Resident memory with 10,000 services", ScenarioNames: []string{ScenarioManyServices}, Unit: UnitRatio,
+			Description: "Resident memory with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
+			Unit:  UnitRatio,
 			Limit: 1.0 / 4, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f(ScenarioManyServices, ProxyWaypoint)
@@ -127,8 +132,9 @@ func PerformanceTargets() []PerformanceTarget {
 			},
 		},
 		{
-			Description: "Time to apply an endpoint change with 10,000 services", ScenarioNames: []string{ScenarioManyServices},
-			Unit: UnitMillis, Limit: 5,
+			Description:   "Time to apply an endpoint change with 10,000 services",
+			ScenarioNames: []string{ScenarioManyServices},
+			Unit:          UnitMillis, Limit: 5,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				m := f(ScenarioManyServices, ProxyWaypoint).Median.EndpointChangeMillis
 				return m, m > 0
@@ -143,7 +149,8 @@ func PerformanceTargets() []PerformanceTarget {
 			},
 		},
 		{
-			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{ScenarioBusy}, Unit: UnitPerReq, Limit: 2,
+			Description: "Allocations per HTTP/1.1 request", ScenarioNames: []string{ScenarioBusy},
+			Unit: UnitPerReq, Limit: 2,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f(ScenarioBusy, ProxyWaypoint)
 				return s.Median.AllocsPerReq, s.Median.CPUMicrosPerReq > 0 && s.Median.AllocsPerReq > 0
@@ -163,7 +170,8 @@ const (
 type summaryLookup func(row, subject string) Summary
 
 func cpuRatioTarget(description, row string, limit float64) PerformanceTarget {
-	return PerformanceTarget{Description: description, ScenarioNames: []string{row}, Unit: UnitRatio, Limit: limit, IsRatio: true,
+	return PerformanceTarget{Description: description, ScenarioNames: []string{row}, Unit: UnitRatio,
+		Limit: limit, IsRatio: true,
 		measuredValue: func(f summaryLookup) (float64, bool) {
 			s := f(row, ProxyWaypoint)
 			return s.CPURatio, s.CPURatio > 0
@@ -179,7 +187,8 @@ func memoryTarget(description, row string, limit float64, unit string, of func(*
 		}
 	}
 	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{row}, Unit: unit, Limit: limit, measuredValue: get(ProxyWaypoint),
+		Description: description, ScenarioNames: []string{row}, Unit: unit, Limit: limit,
+		measuredValue:  get(ProxyWaypoint),
 		referenceValue: get(ProxyEnvoy),
 	}
 }
@@ -208,7 +217,8 @@ func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
 
 func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		v := medianOfPairedRounds(f(ScenarioStalledDownloads, subject).samples, f(ScenarioSmallRequests, subject).samples,
+		v := medianOfPairedRounds(f(ScenarioStalledDownloads, subject).samples,
+			f(ScenarioSmallRequests, subject).samples,
 			func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
 		return v, v > 0
 	}
@@ -302,7 +312,9 @@ func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
 func (r *Report) ScenariosMissingTargets(rows []Scenario, slack bool) []Scenario {
 	missed := r.missedTargets(rows, slack)
 	return slices.DeleteFunc(slices.Clone(rows), func(row Scenario) bool {
-		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool { return slices.Contains(o.ScenarioNames, row.Name) })
+		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool {
+			return slices.Contains(o.ScenarioNames, row.Name)
+		})
 	})
 }
 

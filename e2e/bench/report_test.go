@@ -53,7 +53,8 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	good := func() []*Sample {
 		s := []*Sample{
 			newSample("4x99", ProxyEnvoy, 100, 1, 1), newSample("4x99", ProxyWaypoint, 9, 1, 1),
-			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6), newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
+			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6),
+			newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
 		s[1].AllocsPerReq, s[3].Memory.Anonymous = 1.5, 14<<20
 		return s

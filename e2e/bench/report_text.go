@@ -15,7 +15,8 @@ func (r *Report) Print(w io.Writer) error {
 		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
 	for _, s := range r.Summary {
 		m := s.Median
-		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", s.Scenario, s.ProxyName,
+		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
+			s.Scenario, s.ProxyName,
 			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatio),
 			formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RequestRateRatio),
 			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000),

@@ -25,27 +25,28 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
 		InputSizes: [3]int{99, 990, 9900},
 	}
-	_, err := l.measureOnCPUs(ctx, s, Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *measurement) error {
-		// Take the baseline after a first round of clients. The code and the
-		// pools that serve them stay resident by design.
-		if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
-			return err
-		}
-		time.Sleep(memorySettleTime)
-		start, err := proxyproc.MemoryOf(s.proxy.PID())
-		if err != nil {
-			return err
-		}
-		for i, n := range g.InputSizes {
-			if err := s.openAndCloseTunnels(ctx, n); err != nil {
+	_, err := l.measureOnCPUs(ctx, s,
+		Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *measurement) error {
+			// Take the baseline after a first round of clients. The code and the
+			// pools that serve them stay resident by design.
+			if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
 				return err
 			}
-			if g.CostBySize[i], err = s.waitForMemoryRelease(ctx, start); err != nil {
+			time.Sleep(memorySettleTime)
+			start, err := proxyproc.MemoryOf(s.proxy.PID())
+			if err != nil {
 				return err
 			}
-		}
-		return nil
-	}}, l.ProxyCPUs, false)
+			for i, n := range g.InputSizes {
+				if err := s.openAndCloseTunnels(ctx, n); err != nil {
+					return err
+				}
+				if g.CostBySize[i], err = s.waitForMemoryRelease(ctx, start); err != nil {
+					return err
+				}
+			}
+			return nil
+		}}, l.ProxyCPUs, false)
 	return g, err
 }
 

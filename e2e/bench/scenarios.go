@@ -86,7 +86,10 @@ func Scenarios() []Scenario {
 			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", FullSetOnly: true,
 			runLoad: connectionChurn(8),
 		},
-		{Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSet: true, runLoad: idleTunnels(0, 0)},
+		{
+			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSet: true,
+			runLoad: idleTunnels(0, 0),
+		},
 		{
 			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
 			InShortSet: true, runLoad: idleTunnels(100, 99),
@@ -131,7 +134,8 @@ func Scenarios() []Scenario {
 			runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(rows, http2Scenarios(), fairnessScenarios(), tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
+	return slices.Concat(rows, http2Scenarios(), fairnessScenarios(), tcpScenarios(), telemetryScenarios(),
+		wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }
 
@@ -148,10 +152,12 @@ func SelectScenarios(names, set string) ([]Scenario, error) {
 	var out []Scenario
 	if names == "" {
 		if set != ScenarioSetShort && set != ScenarioSetDefault && set != ScenarioSetFull {
-			return nil, fmt.Errorf("no set %q of rows; there are %s, %s and %s", set, ScenarioSetShort, ScenarioSetDefault, ScenarioSetFull)
+			return nil, fmt.Errorf("no set %q of rows; there are %s, %s and %s", set, ScenarioSetShort,
+				ScenarioSetDefault, ScenarioSetFull)
 		}
 		for _, r := range Scenarios() {
-			if set == ScenarioSetFull || !r.FullSetOnly && set == ScenarioSetDefault || r.InShortSet && set == ScenarioSetShort {
+			if set == ScenarioSetFull || !r.FullSetOnly && set == ScenarioSetDefault ||
+				r.InShortSet && set == ScenarioSetShort {
 				out = append(out, r)
 			}
 		}

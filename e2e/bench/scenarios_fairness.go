@@ -49,7 +49,9 @@ func fairnessScenarios() []Scenario {
 // smallRequestsDuring returns a run function that measures small requests while
 // large downloads are in flight. The download function starts one download. If
 // it is nil, there are no downloads.
-func smallRequestsDuringDownloads(download func(*load.Tunnel, *load.Request) error) func(context.Context, *measurement) error {
+func smallRequestsDuringDownloads(
+	download func(*load.Tunnel, *load.Request) error,
+) func(context.Context, *measurement) error {
 	return func(ctx context.Context, s *measurement) error {
 		target := s.target
 		target.GrantWindowOnRead = true

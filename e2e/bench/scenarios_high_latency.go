@@ -33,7 +33,9 @@ func highLatencyScenarios() []Scenario {
 		{
 			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(what, "from the client"), InShortSet: true,
 			Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
-			runLoad: highLatencyTransfer(func(t load.Target) *load.Request { return t.NewUploadRequest(highLatencyBodyBytes) }),
+			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
+				return t.NewUploadRequest(highLatencyBodyBytes)
+			}),
 		},
 		{
 			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(what, "to the client"), InShortSet: true,
@@ -62,8 +64,11 @@ func highLatencyTransfer(request func(load.Target) *load.Request) func(context.C
 
 // timeOverLink sends r to the target over a simulated high-latency link and
 // returns the time the request took, in seconds.
-func (s *measurement) timeHighLatencyRequest(ctx context.Context, to load.Target, r *load.Request) (seconds float64, err error) {
-	link, err := load.NewDelayedLink(netip.AddrPortFrom(s.lab.loopbackAddr(1), 0).String(), to.Addr, linkDelay, linkBytesPerSecond)
+func (s *measurement) timeHighLatencyRequest(
+	ctx context.Context, to load.Target, r *load.Request,
+) (seconds float64, err error) {
+	link, err := load.NewDelayedLink(netip.AddrPortFrom(s.lab.loopbackAddr(1), 0).String(), to.Addr, linkDelay,
+		linkBytesPerSecond)
 	if err != nil {
 		return 0, err
 	}

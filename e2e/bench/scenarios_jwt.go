@@ -28,9 +28,10 @@ const ScenarioJWT = "jwt-2x50"
 
 func jwtScenarios() []Scenario {
 	return []Scenario{{
-		Name: ScenarioJWT, Description: "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
-		InShortSet: true,
-		UseJWT:     true, warmUp: warmJWT, runLoad: closedLoopLoad(2, 50),
+		Name:        ScenarioJWT,
+		Description: "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
+		InShortSet:  true,
+		UseJWT:      true, warmUp: warmJWT, runLoad: closedLoopLoad(2, 50),
 	}}
 }
 

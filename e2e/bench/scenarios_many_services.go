@@ -80,7 +80,9 @@ type manyServicesMeasurement struct {
 	clientTarget load.Target
 }
 
-func (l *Lab) measureManyServices(ctx context.Context, s proxyproc.ProxyKind, row Scenario, n int) (sample *Sample, err error) {
+func (l *Lab) measureManyServices(
+	ctx context.Context, s proxyproc.ProxyKind, row Scenario, n int,
+) (sample *Sample, err error) {
 	if !s.SupportsXDS {
 		return nil, &SkipError{Scenario: row.Name, ProxyName: s.Name, Reason: "it has no control plane"}
 	}
@@ -96,7 +98,9 @@ func (l *Lab) measureManyServices(ctx context.Context, s proxyproc.ProxyKind, ro
 		}
 		defer sc.backends[i].Close()
 	}
-	config := testmesh.Config{ListenIP: l.loopbackAddr(3), PodIP: sc.pods[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy}
+	config := testmesh.Config{
+		ListenIP: l.loopbackAddr(3), PodIP: sc.pods[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy,
+	}
 	sc.resources, err = testmesh.ManyServicesConfig{
 		Config: config, Count: n, PodAddr: sc.podAddr, StockEnvoy: s.IsStockEnvoy,
 	}.Resources()
@@ -156,7 +160,9 @@ func (sc *manyServicesMeasurement) serviceTarget(i int) load.Target {
 	return t
 }
 
-func (sc *manyServicesMeasurement) run(ctx context.Context, proxy proxyproc.Proxy, sample *Sample, began time.Time) error {
+func (sc *manyServicesMeasurement) run(
+	ctx context.Context, proxy proxyproc.Proxy, sample *Sample, began time.Time,
+) error {
 	if err := sc.waitForService(ctx, sc.serviceCount-1); err != nil {
 		return err
 	}
@@ -190,7 +196,8 @@ func (sc *manyServicesMeasurement) run(ctx context.Context, proxy proxyproc.Prox
 		return fmt.Errorf("a service that is added: %w", err)
 	}
 	sample.EndpointChangeMillis, sample.ServiceAddMillis = medianMillis(endpoint), medianMillis(service)
-	slog.Debug("configuration", "row", sample.Scenario, "subject", sample.ProxyName, "endpoint", endpoint, "service", service)
+	slog.Debug("configuration", "row", sample.Scenario, "subject", sample.ProxyName, "endpoint", endpoint,
+		"service", service)
 	return sc.checkNoNACK()
 }
 

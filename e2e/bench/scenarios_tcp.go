@@ -25,7 +25,9 @@ func tcpScenarios() []Scenario {
 		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoLoop(4, 99, load.RunEchoLoop)),
 		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
 			echoLoop(8, 50,
-				func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.MeasurementWindow) (*load.Result, error) {
+				func(
+					ctx context.Context, ts []*load.Tunnel, message []byte, w load.MeasurementWindow,
+				) (*load.Result, error) {
 					return load.RunOpenEchoLoop(ctx, ts, message, 5000, w)
 				})),
 	}

@@ -31,11 +31,13 @@ func telemetryScenarios() []Scenario {
 	}
 	return append(rows,
 		Scenario{
-			Name: ScenarioTelemetryOff, Description: "like 2x50, with all telemetry off, including Istio's default metrics",
+			Name:           ScenarioTelemetryOff,
+			Description:    "like 2x50, with all telemetry off, including Istio's default metrics",
 			DisableMetrics: true, runLoad: closedLoopLoad(2, 50),
 		}, Scenario{
-			Name: ScenarioTelemetryOn, Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
-			AccessLog: true, Tracing: true, TraceSamplePercent: 1, runLoad: closedLoopLoad(2, 50),
+			Name:        ScenarioTelemetryOn,
+			Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
+			AccessLog:   true, Tracing: true, TraceSamplePercent: 1, runLoad: closedLoopLoad(2, 50),
 		})
 }
 
@@ -60,7 +62,8 @@ func (l *Lab) startTelemetrySinks(row Scenario, setup *proxyproc.ProxySetup) (*t
 	}
 	if row.Tracing {
 		collector := l.loopbackAddr(4)
-		if t.spans, err = sink.NewSpanCounter(netip.AddrPortFrom(collector, testmesh.CollectorPort).String()); err != nil {
+		if t.spans, err = sink.NewSpanCounter(netip.AddrPortFrom(collector,
+			testmesh.CollectorPort).String()); err != nil {
 			t.close()
 			return nil, err
 		}

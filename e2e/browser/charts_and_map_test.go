@@ -94,7 +94,8 @@ func TestChartsAndMap(t *testing.T) {
 	const orders = "orders.shop.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
 	waitUntil(ctx, t,
-		hasSVGPathExpr(".chart svg.rate .line")+" && "+hasSVGPathExpr(".chart svg.p99 .line")+" && "+hasSVGPathExpr(".sparkline.rate .line"))
+		hasSVGPathExpr(".chart svg.rate .line")+" && "+hasSVGPathExpr(".chart svg.p99 .line")+" && "+
+			hasSVGPathExpr(".sparkline.rate .line"))
 	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
 	waitForText(ctx, t, "#services tr.open", "has not changed")
 

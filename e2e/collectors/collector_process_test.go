@@ -87,7 +87,8 @@ func runCollector(protocol, address, behavior string) error {
 	if err != nil {
 		return err
 	}
-	f, config := otlpreceiver.NewFactory(), receiverConfig{"protocols": receiverConfig{protocol: receiverConfig{"endpoint": address}}}
+	f, config := otlpreceiver.NewFactory(),
+		receiverConfig{"protocols": receiverConfig{protocol: receiverConfig{"endpoint": address}}}
 	if protocol == "zipkin" {
 		f, config = zipkinreceiver.NewFactory(), receiverConfig{"endpoint": address}
 	}

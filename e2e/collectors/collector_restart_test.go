@@ -72,7 +72,9 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	c := &collector{}
 	start := func() (stop func()) {
 		config := receiverConfig{
-			"protocols": receiverConfig{"grpc": receiverConfig{"endpoint": byGRPC}, "http": receiverConfig{"endpoint": byHTTP}},
+			"protocols": receiverConfig{
+				"grpc": receiverConfig{"endpoint": byGRPC}, "http": receiverConfig{"endpoint": byHTTP},
+			},
 		}
 		parts, err := startReceiver(otlpreceiver.NewFactory(), config, &c.spans, &c.logs)
 		testutil.NoError(t, err)

@@ -46,13 +46,16 @@ type receiverConfig = map[string]any
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{
-		zipkinAddr: portalloc.ClaimAddress(t), otlpGRPCAddr: portalloc.ClaimAddress(t), otlpHTTPAddr: portalloc.ClaimAddress(t),
-		otlpTLSAddr: portalloc.ClaimAddress(t),
+		zipkinAddr: portalloc.ClaimAddress(t), otlpGRPCAddr: portalloc.ClaimAddress(t),
+		otlpHTTPAddr: portalloc.ClaimAddress(t),
+		otlpTLSAddr:  portalloc.ClaimAddress(t),
 	}
 	cert, key := newServerCertificate()
 	c.runReceiver(t, zipkinreceiver.NewFactory(), receiverConfig{"endpoint": c.zipkinAddr})
 	c.runReceiver(t, otlpreceiver.NewFactory(), receiverConfig{
-		"protocols": receiverConfig{"grpc": receiverConfig{"endpoint": c.otlpGRPCAddr}, "http": receiverConfig{"endpoint": c.otlpHTTPAddr}},
+		"protocols": receiverConfig{
+			"grpc": receiverConfig{"endpoint": c.otlpGRPCAddr}, "http": receiverConfig{"endpoint": c.otlpHTTPAddr},
+		},
 	})
 	c.runReceiver(t, otlpreceiver.NewFactory(), receiverConfig{
 		"protocols": receiverConfig{

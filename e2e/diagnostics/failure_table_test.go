@@ -93,7 +93,8 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		switch {
 		case set("ask", &request):
 			r.requests = append(r.requests, request)
-		case set("cause", &r.cause), set("policy", &r.denyingPolicy), set("problem", &r.configProblem), set("reason", &r.reason),
+		case set("cause", &r.cause), set("policy", &r.denyingPolicy), set("problem", &r.configProblem),
+			set("reason", &r.reason),
 			set("look at", &r.hint):
 		case set("application", &r.applicationStatus), set("service", &r.service), set("backend", &r.backend),
 			set("rewritten", &r.rewrittenPath):

@@ -54,7 +54,8 @@ func TestFailureReportsAgree(t *testing.T) {
 		fmt.Fprintf(&many, " x-%d:y", i)
 	}
 	requestReplacer := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String(),
-		"{other audience}", bearerTokenHeader(`"aud":"other"`), "{future}", bearerTokenHeader(`"aud":"shop","nbf":4102444800`))
+		"{other audience}", bearerTokenHeader(`"aud":"other"`), "{future}",
+		bearerTokenHeader(`"aud":"shop","nbf":4102444800`))
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			f, log := readFailureTable(t, path), &logRecorder{}
@@ -111,7 +112,8 @@ func (w *observedMesh) checkFailureReports(r *failureCase) error {
 			shown = shown || f.Cause.String() == r.cause && matchesRow(f.Reason, f.TroubleshootingHint)
 		}
 	case r.denyingPolicy != "":
-		logged, series = " denied\" .* policy="+r.denyingPolicy+" ", `waypoint_authz_decisions_total{policy="`+r.denyingPolicy+`"`
+		logged, series = " denied\" .* policy="+r.denyingPolicy+" ",
+			`waypoint_authz_decisions_total{policy="`+r.denyingPolicy+`"`
 		shown = slices.ContainsFunc(top.Policies, func(p admin.PolicyDecisionCount) bool {
 			return p.Policy == r.denyingPolicy && p.Result == "denied" && p.Decisions > 0
 		})

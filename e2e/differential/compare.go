@@ -33,7 +33,9 @@ func compareOutcomes(
 // between authz's outcome ours and the outcome envoy. It returns false unless
 // the oracle matches Envoy without exceptions and matches authz with all of
 // them. Each returned exception changes the oracle's outcome.
-func explainDifference(s *pair.PolicySet, view *authz.Request, ours, envoy pair.ChainOutcome) (oracle.EnvoyDeviation, bool) {
+func explainDifference(
+	s *pair.PolicySet, view *authz.Request, ours, envoy pair.ChainOutcome,
+) (oracle.EnvoyDeviation, bool) {
 	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.AllDeviations) != ours {
 		return 0, false
 	}

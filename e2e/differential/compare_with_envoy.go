@@ -92,7 +92,8 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 		perSet := min(requestsPerPolicySet, (pairs-r.ComparisonCount)/policySetsPerBatch+1)
 		for i, s := range sets {
 			for _, request := range w.RandomRequests(s, perSet) {
-				sessions = append(sessions, reference.TCPSession{PolicySetIndex: i, Conn: w.RandomConn(nil), Request: request})
+				sessions = append(sessions,
+					reference.TCPSession{PolicySetIndex: i, Conn: w.RandomConn(nil), Request: request})
 			}
 		}
 		outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
@@ -138,7 +139,8 @@ func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*
 }
 
 func (r *Report) runBatch(
-	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.PolicySet, compiled []*pair.CompiledPolicySet,
+	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.PolicySet,
+	compiled []*pair.CompiledPolicySet,
 ) error {
 	w := gen.New(seed, ^load)
 	conns := make([]*pair.ConnSpec, connsPerBatch)
@@ -168,7 +170,8 @@ func (r *Report) runBatch(
 // checkReply compares Envoy's reply to one HTTP request with authz's outcome,
 // and records the result in r.
 func (r *Report) checkReply(
-	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request, reply *reference.Reply,
+	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request,
+	reply *reference.Reply,
 ) {
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
 	view, ok := request.ToAuthzRequest(c, port)
@@ -243,7 +246,8 @@ func (r *Report) withLock(f func()) {
 // String returns a human-readable summary of the report.
 func (r *Report) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n", r.ComparisonCount,
+	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n",
+		r.ComparisonCount,
 		r.PolicySetCount, r.DeniedCount, r.MatchedPolicyCount, r.FailureCount)
 	for e, name := range oracle.DeviationNames {
 		if n := r.DeliberateDifferences[e]; n > 0 {

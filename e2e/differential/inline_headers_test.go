@@ -35,15 +35,17 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
-		sets = append(sets, &pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
-			"p": {
-				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
-				Principals:  []*rbacv3.Principal{comma},
-			},
-		}}}}})
+		sets = append(sets,
+			&pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+				"p": {
+					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+					Principals:  []*rbacv3.Principal{comma},
+				},
+			}}}}})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
-			PolicySetIndex: i, Request: &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
+			PolicySetIndex: i,
+			Request:        &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
 		})
 	}
 	e, ctx := sharedEnvoy(t), context.Background()

@@ -53,7 +53,8 @@ func TestPathNormalization(t *testing.T) {
 				case reason == "":
 					seen++
 					if !ok {
-						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target, reply.DiffRequestAttributes(view))
+						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target,
+							reply.DiffRequestAttributes(view))
 					} else if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
 						t.Errorf("%q: %s", q.Request.Target, mismatch)
 					}

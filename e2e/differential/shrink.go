@@ -80,7 +80,8 @@ func (f *Failure) ShrinkTCP(ctx context.Context) error {
 				}
 				r := newReport()
 				view, _ := p.Request.ToAuthzRequest(f.Conn, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, f.Conn, view, outcomes[i]); len(r.Failures) > 0 {
+				if r.recordComparison(p.PolicySet, compiled, p.Request, f.Conn, view,
+					outcomes[i]); len(r.Failures) > 0 {
 					f.Description = r.Failures[0].Description
 					return i, nil
 				}

@@ -49,7 +49,8 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, to := range p.mesh.Istiod.serviceEndpoints(r.Host) {
-		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok && to.Network == p.Network {
+		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok &&
+			to.Network == p.Network {
 			p.Tunnels.Add(1)
 			relayTunnel(w, r, real)
 			return

@@ -69,7 +69,8 @@ func RunFixture(t testing.TB, path string) *Mesh {
 	}
 	m := Start(t, o)
 	x := &fixtureRunner{
-		t: t, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{}, webSockets: map[string]*websocket.Conn{},
+		t: t, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
+		webSockets: map[string]*websocket.Conn{},
 	}
 	x.checkUnsupportedConfig()
 	for _, s := range sections {
@@ -143,8 +144,9 @@ func (m *Mesh) Do(t testing.TB, line string) {
 	r, err := parseRequest(line)
 	testutil.NoError(t, err)
 	x := &fixtureRunner{
-		t: t, mesh: m, fixture: &fixture{path: "a line"}, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
-		webSockets: map[string]*websocket.Conn{},
+		t: t, mesh: m, fixture: &fixture{path: "a line"}, httpClients: httpClients{},
+		tcpSessions: map[string]*tcpSession{},
+		webSockets:  map[string]*websocket.Conn{},
 	}
 	x.runRequest(r)
 	for _, s := range x.tcpSessions {
@@ -163,7 +165,9 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 	}
 	unwanted := 0
 	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.SupportReport()) {
-		i := slices.IndexFunc(x.fixture.wantUnsupportedConfig, func(want string) bool { return strings.Contains(problem, want) })
+		i := slices.IndexFunc(x.fixture.wantUnsupportedConfig, func(want string) bool {
+			return strings.Contains(problem, want)
+		})
 		if i < 0 {
 			if unwanted++; unwanted <= 5 { // one error can affect many resources
 				x.t.Errorf("%s: census: %s", x.fixture.path, problem)
@@ -395,7 +399,9 @@ func (x *fixtureRunner) checkAccessLog() {
 				lines[id] = l
 			}
 		}
-		missing := slices.ContainsFunc(x.accessLogChecks, func(c accessLogCheck) bool { return lines[c.requestID] == nil })
+		missing := slices.ContainsFunc(x.accessLogChecks, func(c accessLogCheck) bool {
+			return lines[c.requestID] == nil
+		})
 		if !missing || time.Now().After(deadline) {
 			break
 		}
@@ -418,7 +424,8 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		if l == nil || !c.matches(got) {
 			wrong[c.request] = true
-			x.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", x.fixture.path, c.request.lineNumber, c.request.sourceText,
+			x.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", x.fixture.path, c.request.lineNumber,
+				c.request.sourceText,
 				c.field, got, c.value, l)
 		}
 	}

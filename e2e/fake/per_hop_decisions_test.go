@@ -31,7 +31,9 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	const services = 24
 	text := pathTestManifests(services)
 	m := Start(t, Options{Manifests: text})
-	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)}},
+	set, err := manifest.Read([]manifest.SourceFile{
+		{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)},
+	},
 		manifest.Options{})
 	testutil.NoError(t, err)
 	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}

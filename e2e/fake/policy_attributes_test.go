@@ -42,7 +42,10 @@ var policyAttributes = []policyAttribute{
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", nonMatchingValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
 	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, remoteAddrKind: "peer"},
-	{name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR, remoteAddrKind: "client"},
+	{
+		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
+		remoteAddrKind: "client",
+	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
 	{name: "ports", matchingValue: servicePorts, nonMatchingValue: `["70"]`},
 	{name: "methods", matchingValue: "[GET]", nonMatchingValue: "[POST]", httpOnly: true},

@@ -18,8 +18,9 @@ import (
 func init() {
 	maps.Copy(faultyPeers, map[string]faultyPeer{
 		"istiod": {scenarios: map[string]faultScenario{
-			"configuration":       runConfigPushScenario,
-			"first configuration": startupFaultScenario(meshOptions{}, func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
+			"configuration": runConfigPushScenario,
+			"first configuration": startupFaultScenario(meshOptions{},
+				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
 		"CA": {meshOptions: shortLivedCertOptions, scenarios: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
@@ -131,7 +132,8 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 	}
 	testutil.NoError(t, s.caRelay.startFault(fault, when))
 	last, all := "", clientOutcome{}
-	for began := time.Now(); time.Since(began) < certRenewalTime+controlPlaneFaultDuration/2; time.Sleep(100 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < certRenewalTime+
+		controlPlaneFaultDuration/2; time.Sleep(100 * time.Millisecond) {
 		now, o := serial()
 		if o.result != "200" || o.elapsed > all.elapsed {
 			all = o

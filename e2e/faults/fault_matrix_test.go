@@ -69,7 +69,8 @@ func (s *faultTestMesh) startNeighborTraffic() func(t *testing.T) {
 		wg.Go(func() {
 			for {
 				began := time.Now()
-				result := classifyResponse(client.Get("http://neighbour/")) //nolint:bodyclose // classifyResponse closes the body
+				result := classifyResponse(
+					client.Get("http://neighbour/")) //nolint:bodyclose // classifyResponse closes the body
 				took := time.Since(began)
 				mu.Lock()
 				requests++

@@ -105,12 +105,14 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 		}
 	}
 	for range 3 { // retry to ignore briefly in-flight work
-		if now = s.idleResourceUsage(t); now.goroutines <= baseline.goroutines && now.fileDescriptors <= baseline.fileDescriptors &&
+		if now = s.idleResourceUsage(t); now.goroutines <= baseline.goroutines &&
+			now.fileDescriptors <= baseline.fileDescriptors &&
 			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowth {
 			break
 		}
 	}
-	t.Logf("before: %d goroutines, %d descriptors, %d KiB; after: %d, %d, %d", baseline.goroutines, baseline.fileDescriptors,
+	t.Logf("before: %d goroutines, %d descriptors, %d KiB; after: %d, %d, %d", baseline.goroutines,
+		baseline.fileDescriptors,
 		baseline.memoryBytes>>10,
 		now.goroutines, now.fileDescriptors, now.memoryBytes>>10)
 	if now.goroutines > baseline.goroutines {

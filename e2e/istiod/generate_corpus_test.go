@@ -280,9 +280,15 @@ var ruleConditions = []struct {
 		"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"},
 		serviceAccountVariants,
 	},
-	{"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"}, trustDomainVariants},
+	{
+		"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"},
+		trustDomainVariants,
+	},
 	{"when-principal", "The source's identity.", []string{"source.principal"}, principalVariants},
-	{"when-request-principal", "The identity in a token.", []string{"request.auth.principal"}, requestPrincipalVariants},
+	{
+		"when-request-principal", "The identity in a token.", []string{"request.auth.principal"},
+		requestPrincipalVariants,
+	},
 	{
 		"when-token", "Audience and presenter of a token: a string or a list of them.",
 		[]string{"request.auth.audiences", "request.auth.presenter"}, stringValueVariants("bookinfo", "shopping"),
@@ -308,7 +314,8 @@ var ruleConditions = []struct {
 		"exact", "update", "prefix", "up*", "suffix", "*date", "any", "*", "star-inside", "up*date",
 		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]",
 		"open-bracket", "[update", "list-of-list", "[[update]]",
-	), fieldValueVariant{"several", []string{"update", "select"}}, fieldValueVariant{"several-lists", []string{"[update]", "[select]"}},
+	), fieldValueVariant{"several", []string{"update", "select"}},
+		fieldValueVariant{"several-lists", []string{"[update]", "[select]"}},
 		fieldValueVariant{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
 }
 

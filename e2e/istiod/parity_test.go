@@ -174,7 +174,9 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 
 // checkRejections verifies that istiod rejects exactly the expected objects. It
 // adds those that authz/istio nevertheless accepts to listed.
-func checkRejections(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences) {
+func checkRejections(
+	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
+) {
 	t.Helper()
 	accepted := 0
 	for i, e := range q.corpus {
@@ -184,13 +186,15 @@ func checkRejections(t *testing.T, release Release, q *caseBatch, response *buil
 			t.Errorf("%s is taken by istiod, and should not be", e)
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
-		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" && (release.modfile == "" || !usesNewFeature(e)):
+		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" &&
+			(release.modfile == "" || !usesNewFeature(e)):
 			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]},
+		if _, err := q.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
+			Chain: waypointChains[0]},
 			release.Version); err == nil {
 			listed.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
@@ -215,7 +219,9 @@ func usesNewFeature(e *CorpusEntry) bool {
 // compareChains compares the filters for the test cases whose objects istiod
 // accepts. If authz/istio returns an error for such a case, the error is added
 // to listed, or fails the test if listed is nil.
-func compareChains(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences) {
+func compareChains(
+	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
+) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
 	for i := range q.cases {

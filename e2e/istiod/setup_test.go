@@ -123,7 +123,8 @@ type validationDifferences struct {
 
 func newValidationDifferences(release Release) *validationDifferences {
 	return &validationDifferences{
-		file: filepath.Join("testdata", "differences", release.Name+".txt"), reasonsByTitle: map[string]map[string]string{},
+		file:           filepath.Join("testdata", "differences", release.Name+".txt"),
+		reasonsByTitle: map[string]map[string]string{},
 	}
 }
 

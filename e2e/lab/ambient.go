@@ -225,7 +225,9 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 	if err != nil {
 		return nil, err
 	}
-	return routedClient{&ztun.Outbound{Identity: identity, MeshConfig: &l.ztunnelConfig, Dial: sandbox.Dial, Logf: l.logf}},
+	return routedClient{
+			&ztun.Outbound{Identity: identity, MeshConfig: &l.ztunnelConfig, Dial: sandbox.Dial, Logf: l.logf},
+		},
 		nil
 }
 
@@ -272,7 +274,9 @@ func (l *Lab) newMeshClient(
 // waypoint Service from the node, with the identity of serviceAccount. Unlike a
 // real ztunnel, the pool exposes the waypoint's certificate and the arrival of
 // a GOAWAY.
-func (l *Lab) NewWaypointTunnelPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
+func (l *Lab) NewWaypointTunnelPool(
+	ctx context.Context, namespace, serviceAccount, waypoint string,
+) (*ztun.Pool, error) {
 	return l.newTunnelPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint),
 		func(ctx context.Context, address string) (net.Conn, error) {

@@ -115,9 +115,11 @@ func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 	took := time.Since(l.startTime).Seconds()
 	rate := float64(l.sentCount) / took
 	t.Logf("%s: %d requests in %.1f s, %.0f/s of %d/s asked for (%d left out), slowest %v, %d failed",
-		l.path, l.sentCount, took, rate, l.requestsPerSecond, l.skippedCount, l.maxLatency.Round(time.Millisecond), len(l.failures))
+		l.path, l.sentCount, took, rate, l.requestsPerSecond, l.skippedCount, l.maxLatency.Round(time.Millisecond),
+		len(l.failures))
 	if n := len(l.failures); n > 0 {
-		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sentCount, strings.Join(l.failures[:min(n, 5)], "\n"))
+		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sentCount,
+			strings.Join(l.failures[:min(n, 5)], "\n"))
 	}
 	if rate < float64(l.requestsPerSecond)/4 {
 		t.Errorf("%.0f requests/s were sent, %d/s were asked for", rate, l.requestsPerSecond)

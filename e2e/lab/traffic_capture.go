@@ -55,7 +55,9 @@ func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (
 	if err := sandbox.Do(func() error { return ztun.CaptureTraffic(podSubnet.Addr()) }); err != nil {
 		return nil, err
 	}
-	outbound := &ztun.Outbound{Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.bypassDialer(sandbox)}
+	outbound := &ztun.Outbound{
+		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.bypassDialer(sandbox),
+	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {
 		return nil, err
@@ -73,7 +75,9 @@ func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (
 // a service IP to one of the service's endpoints. For pods in the mesh, ztunnel
 // does this.
 func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error) {
-	if err := sandbox.Do(func() error { return ztun.CaptureOutboundPrefix(netip.MustParsePrefix(serviceCIDR)) }); err != nil {
+	if err := sandbox.Do(func() error {
+		return ztun.CaptureOutboundPrefix(netip.MustParsePrefix(serviceCIDR))
+	}); err != nil {
 		return nil, err
 	}
 	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.bypassDialer(sandbox)}

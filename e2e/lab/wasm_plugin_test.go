@@ -81,7 +81,8 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 			headers = nil
 		}
 		eventually(t, time.Minute, func() error {
-			if a := sendToPath(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil || a.status != want {
+			if a := sendToPath(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil ||
+				a.status != want {
 				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, a, want)
 			}
 			return nil

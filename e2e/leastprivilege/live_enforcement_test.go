@@ -93,7 +93,9 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	m.Istiod.Apply(dryRun)
 	// This mesh has no ztunnel, so only the policy for the waypoint can become
 	// ready.
-	fake.Eventually(t, "CANNOT TELL", func() error { return w.checkCommand(ready, 2, "CANNOT TELL", "no metrics from ztunnel") })
+	fake.Eventually(t, "CANNOT TELL", func() error {
+		return w.checkCommand(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
+	})
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	w.write("policies/shop.yaml", forWaypoint)
 	fake.Eventually(t, "READY", func() error {

@@ -129,10 +129,12 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 		{"front", "Pod/shop/cart", 1}, {"backup", "Pod/shop/cart", 0}, {"scanner", "Pod/shop/cart", 1},
 		{"front", "ServiceEntry/shop/payments", 0}, {"monthly", "ServiceEntry/shop/payments", 1},
 	} {
-		w.mustRunCommand("waypoint authz check -f enforced/ -f mesh/ --for "+tt.target+" --source "+web+tt.client, tt.code)
+		w.mustRunCommand("waypoint authz check -f enforced/ -f mesh/ --for "+tt.target+" --source "+web+tt.client,
+			tt.code)
 	}
 
-	w.mustRunCommand(ready, 1, "READY        Service/shop/cart (allowed callers: 3)", "READY        ServiceEntry/shop/payments",
+	w.mustRunCommand(ready, 1, "READY        Service/shop/cart (allowed callers: 3)",
+		"READY        ServiceEntry/shop/payments",
 		"NOT YET      Service/shop/orders", "sa/newcomer first called within the last 1w",
 		"NOT YET      Service/shop/stock",
 		"calls from web/client without an identity to the pods' own addresses would be denied",
@@ -149,6 +151,7 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 kind: AuthorizationPolicy
 metadata: {name: nothing, namespace: shop}
 spec: {targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]}`)
-	w.mustRunCommand(ready+" -f deny/ --for Service/shop/idle -o json", 2, `"status": "CANNOT TELL"`, `"kind": "no-traffic"`)
+	w.mustRunCommand(ready+" -f deny/ --for Service/shop/idle -o json", 2, `"status": "CANNOT TELL"`,
+		`"kind": "no-traffic"`)
 	w.mustRunCommand(strings.Replace(observe, "-n shop", `-n 'a}|.*'`, 1), 2, "no calls to namespace")
 }

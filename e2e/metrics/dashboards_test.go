@@ -172,7 +172,8 @@ func TestIstioDashboards(t *testing.T) {
 		}
 	}
 	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
-		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
+		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+
+			`",pod="waypoint-abc",namespace="default"}`)) != 1 {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
 

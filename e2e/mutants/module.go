@@ -47,7 +47,8 @@ func newModule(ctx context.Context, dir string) (*goModule, error) {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
 	m := &goModule{
-		dir: dir, packages: map[string]*listedPackage{}, importersByPackage: map[string][]string{}, fileSet: token.NewFileSet(),
+		dir: dir, packages: map[string]*listedPackage{}, importersByPackage: map[string][]string{},
+		fileSet: token.NewFileSet(),
 	}
 	exports := map[string]string{}
 	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) {

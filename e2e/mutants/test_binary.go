@@ -108,7 +108,9 @@ func (u *mutantTestBinary) runTests(
 // mutation in the same file, and continues with increasingly slow batches.
 func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
 	n := u.switchByMutation[f]
-	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool { return !t.reachedMutationSwitches[n] })
+	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool {
+		return !t.reachedMutationSwitches[n]
+	})
 	var batches [][]*baselineTest
 	if last, ok := u.lastKillingTestByFile.Load(f.file); ok {
 		if i := slices.Index(tests, last.(*baselineTest)); i >= 0 && tests[i].duration < time.Second {

@@ -54,7 +54,8 @@ func checkFractions(t *testing.T, proxy string, counts map[string]int, want frac
 	for _, outcome := range slices.Sorted(maps.Keys(want)) {
 		p := want[outcome]
 		if got := float64(counts[outcome]) / float64(n); !(math.Abs(got-p) <= fractionTolerance(p, n)) {
-			t.Errorf("%s: %q got %.3f of %d requests, want %.3f ± %.3f", proxy, outcome, got, n, p, fractionTolerance(p, n))
+			t.Errorf("%s: %q got %.3f of %d requests, want %.3f ± %.3f", proxy, outcome, got, n, p,
+				fractionTolerance(p, n))
 		}
 	}
 	t.Logf("%s: %v", proxy, counts)

@@ -51,7 +51,8 @@ func testCases() []testCase {
 	// A large ring keeps the error of the ring itself far below the tolerance.
 	ring := jsonObject{"lb_policy": "RING_HASH", "ring_hash_lb_config": jsonObject{"minimum_ring_size": 1 << 17}}
 	hashed := jsonObject{"hash_policy": []any{jsonObject{"header": jsonObject{"header_name": "x-request-id"}}}}
-	threeToOne, quarters, halves := []string{"a*3 b"}, fractionByOutcome{"a": 0.75, "b": 0.25}, fractionByOutcome{"a": 0.5, "b": 0.5}
+	threeToOne, quarters, halves := []string{"a*3 b"}, fractionByOutcome{"a": 0.75, "b": 0.25},
+		fractionByOutcome{"a": 0.5, "b": 0.5}
 	busy := map[string]int{"a": 5}
 	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractionByOutcome{"a": 0.25, "b": 0.5, "c": 0.25}
 	return []testCase{

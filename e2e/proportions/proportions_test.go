@@ -176,7 +176,8 @@ func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	}
 	counts := map[string]int{}
 	for range requestsPerCase {
-		counts[outcome(sendAndDrain(t, client, c.name, c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
+		counts[outcome(sendAndDrain(t, client, c.name,
+			c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
 	}
 	checkFractions(t, s.Name, counts, c.want)
 }

@@ -83,9 +83,15 @@ var floodAttacks = []floodAttack{
 	}, sendStep: func(f *floodConn, _ uint32) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
 	}},
-	{name: "PING acknowledgements", sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) }},
+	{
+		name:     "PING acknowledgements",
+		sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
+	},
 	{name: "SETTINGS acknowledgements", sendStep: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() }},
-	{name: "PING (CVE-2019-9512)", sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) }},
+	{
+		name:     "PING (CVE-2019-9512)",
+		sendStep: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
+	},
 	{name: "SETTINGS (CVE-2019-9515)", sendStep: func(f *floodConn, i uint32) error {
 		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
 	}},

@@ -27,7 +27,8 @@ func TestDrainLosesNoRequests(t *testing.T) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
-	old, next := startEnv(t, waypointUnderTest(t), "127.11.61", app), startEnv(t, waypointUnderTest(t), "127.11.62", app)
+	old, next := startEnv(t, waypointUnderTest(t), "127.11.61", app),
+		startEnv(t, waypointUnderTest(t), "127.11.62", app)
 	before, after := old.newZtunnelPool(), next.newZtunnelPool()
 	var withdrawn atomic.Bool
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -96,8 +97,10 @@ func (n *testEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)
 	p := &ztun.Pool{
-		OpenDelay:      2 * time.Millisecond,
-		Identity:       &ztun.Identity{SPIFFE: n.clientIdentity.SPIFFE, Certificate: n.clientIdentity.Certificate, Roots: roots},
+		OpenDelay: 2 * time.Millisecond,
+		Identity: &ztun.Identity{
+			SPIFFE: n.clientIdentity.SPIFFE, Certificate: n.clientIdentity.Certificate, Roots: roots,
+		},
 		ResolveNextHop: func(context.Context) (string, error) { return n.config.HBONEAddress(), nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)

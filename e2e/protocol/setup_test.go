@@ -75,11 +75,12 @@ func startEnvWithPort(
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
-	n := &testEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE), config: testmesh.Config{
-		ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
-		PodIP:         netip.MustParseAddr(network + ".2"),
-		EditResources: edit, PortProtocol: port,
-	}}
+	n := &testEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE),
+		config: testmesh.Config{
+			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+			PodIP:         netip.MustParseAddr(network + ".2"),
+			EditResources: edit, PortProtocol: port,
+		}}
 	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
 	n.proxy, err = s.Start(ctx, proxyproc.ProxySetup{
 		Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM,

@@ -254,7 +254,9 @@ func (r *recordingApp) serve(c net.Conn) {
 		if err != nil {
 			if left := wire.recorded[from:]; len(left) > 0 {
 				line, _, _ := strings.Cut(string(left), "\r\n")
-				r.recordRequest(receivedRequest{raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
+				r.recordRequest(receivedRequest{
+					raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
+				})
 				// Without a response, the proxy would retry.
 				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 			}

@@ -112,7 +112,8 @@ func countPendingAcceptResets(c net.Conn, tunnelCount, maxPendingResets *atomic.
 			b = b[size:]
 		}
 		have = copy(buf, b)
-		for old := maxPendingResets.Load(); resets > old && !maxPendingResets.CompareAndSwap(old, resets); old = maxPendingResets.Load() {
+		for old := maxPendingResets.Load(); resets > old &&
+			!maxPendingResets.CompareAndSwap(old, resets); old = maxPendingResets.Load() {
 		}
 		for id := range unseen {
 			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,

@@ -77,19 +77,22 @@ test could not be completed.`,
 	p.BoolVar(&f.SendAll, "send-all", false, "permit any request; those that the policies allow will reach your "+
 		"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
-	p.IntVar(&f.MaxRequestsPerService, "limit", conformance.DefaultRequestsPerService, "maximum number of requests per Service")
+	p.IntVar(&f.MaxRequestsPerService, "limit", conformance.DefaultRequestsPerService,
+		"maximum number of requests per Service")
 	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultPerSecond, "requests per second")
 	p.StringVar(&f.OnlyRequestID, "only", "", "send only the request with this ID")
 	p.StringVarP(&f.outputFormat, "output", "o", "text", "output format: text, json or junit")
-	p.StringArrayVarP(&f.manifestFiles, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
-		"configuration (repeatable)")
+	p.StringArrayVarP(&f.manifestFiles, "filename", "f", nil,
+		"manifest file or directory to read instead of the cluster's "+
+			"configuration (repeatable)")
 	p.StringVar(&f.waypointAddr, "waypoint", "",
 		"host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
 	p.StringVar(&f.adminAddr, "admin", "",
 		"host:port of the waypoint's admin port, used to check which policy decided "+
 			"(default: use kubectl port-forward)")
 	p.StringVar(&f.sourceIP, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
-	p.StringVar(&f.caCertFile, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
+	p.StringVar(&f.caCertFile, "ca-cert", "",
+		"PEM file with the mesh's CA certificate, used to sign client certificates")
 	p.StringVar(&f.caKeyFile, "ca-key", "", "PEM file with the private key for --ca-cert")
 	f.cluster.register(c)
 	complete.FlagValues(c, "output", "text", "json", "junit")

@@ -88,8 +88,9 @@ the complete mesh.`,
 		"run a small shop with generated requests, some denials and a failing Service")
 	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
 		"response is unexpected)")
-	c.Flags().StringVar(&o.ListenAddr, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+
-		"if it is in use)")
+	c.Flags().StringVar(&o.ListenAddr, "listen", "",
+		"address for test requests (default 127.0.0.1:8080, or a free port "+
+			"if it is in use)")
 	c.Flags().StringVar(&o.AccessLog, "access-log", "", "write the access log to this file, for example for waypoint "+
 		"authz replay")
 	return c

@@ -24,7 +24,9 @@ func TestDemoOnce(t *testing.T) {
 	defer cancel()
 	var out bytes.Buffer
 	log := filepath.Join(t.TempDir(), "access.log")
-	err := demo.RunScenarioOnce(ctx, demo.Options{AnyPort: true, Out: &out, Version: version, AdminSources: adminSources, AccessLog: log})
+	err := demo.RunScenarioOnce(ctx, demo.Options{
+		AnyPort: true, Out: &out, Version: version, AdminSources: adminSources, AccessLog: log,
+	})
 	t.Log(out.String())
 	if err != nil {
 		t.Fatal(err)

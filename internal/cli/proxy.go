@@ -194,7 +194,8 @@ func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
 
 func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 	log.Info("gowaypoint", "version", version, "go", runtime.Version())
-	log.Info("Proxy role", "type", "waypoint", "id", b.Node.GetId(), "ips", fmt.Sprint(b.PodIPs), "domain", b.Flags.Domain)
+	log.Info("Proxy role", "type", "waypoint", "id", b.Node.GetId(), "ips", fmt.Sprint(b.PodIPs),
+		"domain", b.Flags.Domain)
 	log.Info("Effective config", "config", b.ProxyConfig.String())
 	for _, r := range b.UnsupportedSettings {
 		l := slog.LevelInfo

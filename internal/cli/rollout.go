@@ -132,8 +132,9 @@ and stops, unless you pass --force.`,
 	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
 		"Istio's Envoy image)")
-	c.Flags().StringVar(&o.IstiodRevision, "revision", "", "istiod revision that deploys the waypoint (default: that of "+
-		"the Services' current waypoint)")
+	c.Flags().StringVar(&o.IstiodRevision, "revision", "",
+		"istiod revision that deploys the waypoint (default: that of "+
+			"the Services' current waypoint)")
 	c.Flags().StringVar(&canary, "canary", "100%", "percentage of connections to send to the new waypoint; the rest "+
 		"use the Services' current waypoint")
 	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+

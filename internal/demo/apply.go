@@ -67,7 +67,8 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 	// yet. The next version, if there is one, does.
 	defer func() { s.activeMesh.Store(s.mesh.Load()) }()
 	version := s.waypointServer.CompiledConfig().Version
-	for end := time.Now().Add(compileTimeout); time.Now().Before(end) && s.waypointServer.CompiledConfig().Version == version; {
+	for end := time.Now().Add(compileTimeout); time.Now().Before(end) &&
+		s.waypointServer.CompiledConfig().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
 	s.warnAboutPlugins()

@@ -21,7 +21,9 @@ import (
 func testOptions(out *bytes.Buffer) Options {
 	return Options{
 		AnyPort: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
-		AdminSources: func(s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func()) admin.Sources {
+		AdminSources: func(
+			s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
+		) admin.Sources {
 			return admin.Sources{Proxy: s, LogLevel: level}
 		},
 	}

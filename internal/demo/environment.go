@@ -63,7 +63,9 @@ type Options struct {
 	Version string
 	// Admin returns the data sources for the admin endpoints, as in "waypoint
 	// proxy".
-	AdminSources func(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources
+	AdminSources func(
+		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
+	) admin.Sources
 }
 
 // An environment holds all running components of the demo.

@@ -45,7 +45,8 @@ func trafficPlan(m *manifests.Mesh) []generatedCall {
 		}
 	}
 	for _, s := range m.Services {
-		if !s.BuiltIn && len(s.Ports) > 0 && s.Ports[0].Protocol != manifests.TCP && s.Ports[0].Protocol != manifests.TLS {
+		if !s.BuiltIn && len(s.Ports) > 0 && s.Ports[0].Protocol != manifests.TCP &&
+			s.Ports[0].Protocol != manifests.TLS {
 			plan = append(plan, generatedCall{"", s.Name + "." + s.Namespace, "GET", "/hello", 5})
 		}
 	}

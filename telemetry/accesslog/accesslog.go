@@ -95,7 +95,9 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 
 // compileSink compiles the typed_config of l into a sink. It returns a nil sink
 // and a nil error if the logger type is not supported.
-func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any)) (logSink, error) {
+func compileSink(
+	l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any),
+) (logSink, error) {
 	config := l.GetTypedConfig()
 	isType := func(m proto.Message) bool { return config.MessageIs(m) }
 	file, stdout, stderr := &filev3.FileAccessLog{}, &streamv3.StdoutAccessLog{}, &streamv3.StderrAccessLog{}

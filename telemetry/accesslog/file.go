@@ -94,7 +94,8 @@ func (f *Files) Open(path string) (*File, error) {
 		return file, err
 	}
 	file := &File{
-		owner: f, path: path, flushRequested: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}),
+		owner: f, path: path, flushRequested: make(chan struct{}, 1), quit: make(chan struct{}),
+		done: make(chan struct{}),
 	}
 	opened := make(chan error, 1)
 	go func() { opened <- file.reopen() }()

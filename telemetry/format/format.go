@@ -317,7 +317,9 @@ func parseCommand(s string) (formatToken, int) {
 			}
 			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
-				return formatToken{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length},
+				return formatToken{
+						text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length,
+					},
 					total
 			}
 		}

@@ -91,7 +91,8 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	keys := 0
 	m.forEachShard(func(s *seriesCacheShard) { keys += len(s.entries) })
 	if counted != 20_000 || len(m.seriesByLabels) != 1000 || keys > 10_000 {
-		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted, len(m.seriesByLabels), keys)
+		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted,
+			len(m.seriesByLabels), keys)
 	}
 	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
 		t.Errorf("the log says it %d times: %s", n, log.String())

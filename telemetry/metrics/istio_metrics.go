@@ -123,8 +123,9 @@ func NewMesh(o MeshOptions) *Mesh {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Mesh{
-		opts: o, seriesByLabels: map[seriesID]*series{}, metricCells: map[cellID]*metricCell{}, statsConfigs: map[string]*statsConfig{},
-		lastSweep: o.Now(),
+		opts: o, seriesByLabels: map[seriesID]*series{}, metricCells: map[cellID]*metricCell{},
+		statsConfigs: map[string]*statsConfig{},
+		lastSweep:    o.Now(),
 	}
 	for i := range m.shards {
 		m.shards[i].entries = map[seriesKey]*seriesCacheEntry{}
@@ -397,7 +398,8 @@ func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	sd := &m.shards[k.shardIndex()]
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
-	if _, cached := sd.entries[k]; !cached && len(sd.entries) >= max(cachedKeysPerSeries*m.opts.MaxSeries/numShards, 1) {
+	if _, cached := sd.entries[k]; !cached &&
+		len(sd.entries) >= max(cachedKeysPerSeries*m.opts.MaxSeries/numShards, 1) {
 		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break

@@ -170,7 +170,8 @@ func TestRetryableGRPCCodes(t *testing.T) {
 				want += " after " + delay.String()
 			}
 			c.grpcErr = s.Err()
-			if got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != want {
+			if got := describeExportResult(Logs(t.Context(), transport,
+				&logspb.ExportLogsServiceRequest{})); got != want {
 				t.Errorf("logs, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
 			if got := describeExportResult(Traces(t.Context(), transport,
@@ -198,7 +199,8 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 		{503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
 	} {
 		c.httpStatus, c.retryAfter = k.status, k.after
-		if got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != k.want {
+		if got := describeExportResult(Logs(t.Context(), transport,
+			&logspb.ExportLogsServiceRequest{})); got != k.want {
 			t.Errorf("%d, Retry-After %q: %s, want %s", k.status, k.after, got, k.want)
 		}
 	}

@@ -50,17 +50,18 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 	if boolDefaultTrue(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
-	return &spanExporter{timeout: to.Timeout, close: to.Close, send: func(ctx context.Context, batch []finishedSpan) error {
-		spans := make([]*tracepb.Span, len(batch))
-		for i := range batch {
-			spans[i] = toOTLPSpan(&batch[i])
-		}
-		return otlp.Traces(ctx, to, &coltracepb.ExportTraceServiceRequest{
-			ResourceSpans: []*tracepb.ResourceSpans{
-				{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}},
-			},
-		})
-	}}, nil
+	return &spanExporter{timeout: to.Timeout, close: to.Close,
+		send: func(ctx context.Context, batch []finishedSpan) error {
+			spans := make([]*tracepb.Span, len(batch))
+			for i := range batch {
+				spans[i] = toOTLPSpan(&batch[i])
+			}
+			return otlp.Traces(ctx, to, &coltracepb.ExportTraceServiceRequest{
+				ResourceSpans: []*tracepb.ResourceSpans{
+					{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}},
+				},
+			})
+		}}, nil
 }
 
 // boolDefaultTrue returns the value of v, or true if v is nil.

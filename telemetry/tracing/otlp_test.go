@@ -178,7 +178,8 @@ func (d blackholeConn) Write(b []byte) (int, error) {
 // Envoy, and that later detectors override earlier ones.
 func TestResourceDetectors(t *testing.T) {
 	files := map[string]string{
-		dynatraceMetadataFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
+		dynatraceMetadataFiles[0]: "/run/dynatrace/1\n",
+		"/run/dynatrace/1":        "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
 		dynatraceMetadataFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
 	}
 	o := testOptions(nil)

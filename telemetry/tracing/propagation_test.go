@@ -61,7 +61,8 @@ func TestSamplingDecision(t *testing.T) {
 	if got, reason := tr.Decide(headerMap{}, low); got != low || reason != Sampled {
 		t.Errorf("without packing: %s %v", got, reason)
 	}
-	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`), RequestIDConfig{UseForSampling: true})
+	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`),
+		RequestIDConfig{UseForSampling: true})
 	if err != nil {
 		t.Fatal(err)
 	}

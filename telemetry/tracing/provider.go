@@ -104,7 +104,9 @@ type spanExporter struct {
 // a gRPC server, so one client's long headers cannot cause other clients' spans
 // to be rejected. Batches grow to that size while spans are waiting, because a
 // round trip to the collector takes tens of milliseconds on a busy proxy.
-func newSpanQueue(out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
+func newSpanQueue(
+	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
+) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
 		Send: out.send, Close: out.close, Size: finishedSpan.sizeBytes, Timeout: out.timeout,
 		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
@@ -128,7 +130,9 @@ type sharedExporter struct {
 // acquireExporter returns the shared exporter for the provider configuration c
 // and increments its reference count. If there is none yet, it calls start to
 // create one.
-func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*spanExporter, error)) (*sharedExporter, error) {
+func (p *Provider) acquireExporter(
+	c *tracev3.Tracing_Http, start func() (*spanExporter, error),
+) (*sharedExporter, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.GetTypedConfig())
 	if err != nil {
 		return nil, err

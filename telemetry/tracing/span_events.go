@@ -20,7 +20,10 @@ var verboseEvents = [...]struct {
 	name string
 	get  func(*telemetry.Timing) telemetry.RelativeTime
 }{
-	{"last_downstream_rx_byte_received", func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamLastRx }},
+	{
+		"last_downstream_rx_byte_received",
+		func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamLastRx },
+	},
 	{"first_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamFirstTx }},
 	{"last_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamLastTx }},
 	{"first_upstream_rx_byte_received", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamFirstRx }},

@@ -194,7 +194,8 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	}
 	if reason == NotTraced {
 		switch {
-		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomNonZeroID()%10000 < t.clientSampling):
+		case hasHeader(h, "x-client-trace-id") &&
+			(t.clientSampling == 10000 || randomNonZeroID()%10000 < t.clientSampling):
 			// Client sampling uses an independent random number, as in Envoy.
 			reason = ClientForced
 		case hasHeader(h, "x-envoy-force-trace"):
@@ -249,7 +250,8 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.ctx.sharedWithCaller = true
 	case in.hasParent:
 		s.ctx = spanContext{
-			traceIDHigh: in.parent.traceIDHigh, traceIDLow: in.parent.traceIDLow, parentID: in.parent.id, id: randomNonZeroID(),
+			traceIDHigh: in.parent.traceIDHigh, traceIDLow: in.parent.traceIDLow, parentID: in.parent.id,
+			id:         randomNonZeroID(),
 			traceState: in.parent.traceState,
 		}
 	default:

@@ -74,8 +74,10 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := log.takeOutput(), `level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
-		zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(got) !=
+	if got, want := log.takeOutput(),
+		`level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
+			zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(
+		got) !=
 		want {
 		t.Errorf("logged %s, want %s", got, want)
 	}

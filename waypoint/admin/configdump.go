@@ -96,7 +96,9 @@ func selectRepeatedElements(sections []configDumpSection, field, mask string) ([
 	for i := range out {
 		e := list.Get(i).Message()
 		if mask != "" && !parseFieldMask(mask).trimResource(e) {
-			return nil, &configDumpError{http.StatusBadRequest, "FieldMask " + mask + " could not be successfully used."}
+			return nil, &configDumpError{
+				http.StatusBadRequest, "FieldMask " + mask + " could not be successfully used.",
+			}
 		}
 		out[i] = e.Interface()
 	}

@@ -168,7 +168,8 @@ func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
 			continue // encoding a secret cannot fail
 		}
 		out := &adminv3.SecretsConfigDump_DynamicSecret{
-			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated), Secret: redactResource(a),
+			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated),
+			Secret: redactResource(a),
 		}
 		if sec.Warming {
 			if sec.Err != nil {

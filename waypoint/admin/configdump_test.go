@@ -61,7 +61,8 @@ func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb
 }
 
 func TestDumpEchoesResources(t *testing.T) {
-	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName}, clusterWithoutEndpoints())
+	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName},
+		clusterWithoutEndpoints())
 	body := w.get("/config_dump?include_eds")
 	sections := parseConfigDump(t, body)
 	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump",
@@ -182,7 +183,8 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 // static routes. Otherwise istioctl prints "no routes found" for a waypoint.
 func TestInlineRoutesAreStatic(t *testing.T) {
 	w := newTestEnv(t)
-	routes := decodeDumpSection(t, parseConfigDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
+	routes := decodeDumpSection(t,
+		parseConfigDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
 		&adminv3.RoutesConfigDump{})
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {

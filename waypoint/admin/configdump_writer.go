@@ -117,7 +117,9 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 // writeObject writes the fields of m, and the repeated fields that were
 // extracted into lists, in declaration order. If typeURL is not empty, it
 // writes the object as an Any.
-func (d *configDumpWriter) writeObject(typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string) {
+func (d *configDumpWriter) writeObject(
+	typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string,
+) {
 	inner, comma := prefix+jsonIndent, ""
 	member := func(name string) {
 		d.writeString(comma + "\n" + inner + `"` + name + `": `)

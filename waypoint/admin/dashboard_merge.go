@@ -99,8 +99,10 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 // merge adds another replica's view of the service. All replicas share the same
 // endpoints, so the request counts are added and the worst health is kept.
 func (v *serviceStatus) merge(other *serviceStatus) {
-	v.EndpointCount, v.HealthyEndpointCount = max(v.EndpointCount, other.EndpointCount), min(v.HealthyEndpointCount, other.HealthyEndpointCount)
-	v.ConfigErrors, v.Policies = appendMissing(v.ConfigErrors, other.ConfigErrors), appendMissing(v.Policies, other.Policies)
+	v.EndpointCount, v.HealthyEndpointCount = max(v.EndpointCount, other.EndpointCount),
+		min(v.HealthyEndpointCount, other.HealthyEndpointCount)
+	v.ConfigErrors, v.Policies = appendMissing(v.ConfigErrors, other.ConfigErrors),
+		appendMissing(v.Policies, other.Policies)
 	v.Routes = appendMissing(v.Routes, other.Routes)
 	index := map[[2]string]int{}
 	for i, e := range v.EndpointDetails {
@@ -113,7 +115,8 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 			continue
 		}
 		sum := &v.EndpointDetails[i]
-		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests, sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
+		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests,
+			sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
 		if e.Health != healthyFlag {
 			sum.Health = e.Health
 		}

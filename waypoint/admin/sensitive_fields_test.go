@@ -42,7 +42,8 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 					t.Fatalf("%s has no secret to hide", fd.FullName())
 				}
 				// JSON encodes bytes as base64.
-				if got := redactResource(a).GetValue(); bytes.Contains(got, hidden) || bytes.Contains(got, []byte("aGlkZGVu")) {
+				if got := redactResource(a).GetValue(); bytes.Contains(got, hidden) ||
+					bytes.Contains(got, []byte("aGlkZGVu")) {
 					t.Errorf("%s is dumped, as %s: %q", fd.FullName(), form, got)
 				}
 			}

@@ -50,7 +50,9 @@ func (s *Server) registerStats() {
 
 	gauge("server.state", func() uint64 { return uint64(s.envoyServerState()) }) // a non-negative enum
 	gauge("server.live", func() uint64 { return boolToUint64(s.envoyServerState() == adminv3.ServerInfo_LIVE) })
-	gauge("server.uptime", func() uint64 { return clampToUint64(int64(time.Since(s.sources.StartTime()) / time.Second)) })
+	gauge("server.uptime", func() uint64 {
+		return clampToUint64(int64(time.Since(s.sources.StartTime()) / time.Second))
+	})
 	gauge("server.version", func() uint64 { return serverVersionStat(s.sources.Revision) })
 	gauge("server.memory_allocated", func() uint64 { return readMemoryUsage().GetAllocated() })
 	gauge("server.memory_heap_size", func() uint64 { return readMemoryUsage().GetHeapSize() })

@@ -81,7 +81,8 @@ const rejectedListenerName = "bad"
 // and waits until all of them have arrived.
 func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	w := &testEnv{
-		t: t, sentResources: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}), log: &lockedBuffer{},
+		t: t, sentResources: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}),
+		log:        &lockedBuffer{},
 		drainCalls: make(chan bool, 1), quitCalls: make(chan struct{}, 1), reopenLogsResult: make(chan error, 1),
 	}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))

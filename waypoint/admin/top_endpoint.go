@@ -66,8 +66,10 @@ type PolicyDecisionCount struct {
 // 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	t := TopSnapshot{
-		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{}, Failures: s.sources.FailureLog().FailureGroups(),
-		CauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(), Problems: s.sources.Problems().Current(),
+		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{},
+		Failures:          s.sources.FailureLog().FailureGroups(),
+		CauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
+		Problems: s.sources.Problems().Current(),
 	}
 	for i := range t.Failures {
 		t.CauseDescriptions[t.Failures[i].Cause] = t.Failures[i].Cause.Title()

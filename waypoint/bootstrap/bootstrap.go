@@ -213,7 +213,9 @@ func Load(o Options) (*Bootstrap, error) {
 		return nil, err
 	}
 	b.UnsupportedSettings = *rep
-	slices.SortStableFunc(b.UnsupportedSettings, func(a, b SettingReport) int { return strings.Compare(a.Setting, b.Setting) })
+	slices.SortStableFunc(b.UnsupportedSettings, func(a, b SettingReport) int {
+		return strings.Compare(a.Setting, b.Setting)
+	})
 	return b, nil
 }
 

@@ -132,7 +132,9 @@ const pendingPollInterval = 100 * time.Millisecond
 // max_connections. It calls try whenever capacity may have become free, until
 // try returns something other than errConnLimit. It returns ErrOverflow if
 // max_pending_requests are already waiting.
-func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (StreamLease, error)) (StreamLease, error) {
+func (c *Cluster) waitForConnection(
+	ctx context.Context, h *Host, try func() (StreamLease, error),
+) (StreamLease, error) {
 	if !incrementWithinLimit(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
 		c.Stats.Overflows.Add(1)
 		return StreamLease{}, ErrCircuitBreakerOverflow

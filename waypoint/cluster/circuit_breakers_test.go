@@ -49,7 +49,8 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 
 func TestMaxRetries(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noBreakerLimit},
+		Endpoints:       makeEndpoints(1),
+		CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noBreakerLimit},
 	})
 	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
 		c.Stats.RetryOverflows.Load() != 1 {
@@ -64,7 +65,8 @@ func TestMaxRetries(t *testing.T) {
 func TestRetryBudget(t *testing.T) {
 	_, c := newSingleCluster(t,
 		&compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
-			MaxRequests: noBreakerLimit, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
+			MaxRequests: noBreakerLimit, MaxRetries: 1,
+			RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
 	retries := func() (n int) {
 		for c.TryBeginRetry() {
 			n++
@@ -243,7 +245,9 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 			}
 			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol,
 				Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
-				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit}})
+				CircuitBreakers: compiled.CircuitBreakers{
+					MaxConnections: 1, MaxPending: 1, MaxRequests: noBreakerLimit,
+				}})
 			const requests = 10
 			done := make(chan error, 1)
 			go func() {

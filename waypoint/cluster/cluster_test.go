@@ -30,7 +30,8 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
+			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+			MaxRetries: noBreakerLimit,
 		}
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -124,7 +125,8 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
-	if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
+	if s := pickFractionsByHost(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
+		!approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
 	}
 }

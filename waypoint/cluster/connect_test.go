@@ -291,7 +291,8 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			var seen []string
-			m := NewManager(Options{DialPolicy: DialPolicy{ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
+			m := NewManager(Options{
+				DialPolicy: DialPolicy{ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
 				Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
 					seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
 					switch address {
@@ -302,7 +303,8 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 						return nil, ctx.Err()
 					}
 					return nil, errors.New("connection refused")
-				})})
+				}),
+			})
 			defer m.Close()
 			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
 			defer cancel()

@@ -213,10 +213,12 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 // the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
 	v4 := &ConnBinding{
-		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"), LocalAddr: netip.MustParseAddrPort("192.168.0.11:443"),
+		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"),
+		LocalAddr:  netip.MustParseAddrPort("192.168.0.11:443"),
 	}
 	v6 := &ConnBinding{
-		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"), LocalAddr: netip.MustParseAddrPort("[2001:db8::2]:65535"),
+		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"),
+		LocalAddr:  netip.MustParseAddrPort("[2001:db8::2]:65535"),
 	}
 	mixed := &ConnBinding{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
 	for _, e := range []struct {
@@ -256,7 +258,8 @@ func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
 	all := []*ConnBinding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
 		{ServerName: "a", VerifyName: true}, {ServerName: "a", SendSNI: true, VerifyName: true},
-		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one}, {ServerName: "a", ClientAddr: one, LocalAddr: other}}
+		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
+		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
 		for j, b := range all {
 			if sameBinding(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {

@@ -267,7 +267,9 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	} {
 		for _, readSize := range []int{1, 512} {
 			l := &dnsConn{
-				Conn:        readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))},
+				Conn: readOnlyConn{
+					source: strings.NewReader(string(message(good, 30, four)) + string(c.second)),
+				},
 				ttlRecorder: &ttlRecorder{}, isStream: true,
 			}
 			for err := error(nil); err == nil; {

@@ -278,7 +278,8 @@ func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn, err := h.Connect(t.Context(), nil)
-		if got := strings.Join(d.dialedAddrs, " "); got != e.seen || (err == nil) != strings.HasSuffix(e.seen, d.reachableAddr) {
+		if got := strings.Join(d.dialedAddrs, " "); got != e.seen ||
+			(err == nil) != strings.HasSuffix(e.seen, d.reachableAddr) {
 			t.Errorf("%s: dialled %q, want %q; %v", e.addresses, got, e.seen, err)
 		}
 		if err == nil {

@@ -325,7 +325,8 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 	}
 	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
 		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
-		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil || f.manager.TunnelConnCount() != 0 {
+		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil ||
+			f.manager.TunnelConnCount() != 0 {
 			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
 		}
 	})
@@ -388,7 +389,8 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 		for i := 1; i <= maxIdleBoundConns+1; i++ {
 			f.checkRequestOnConn(h, name(i), fmt.Sprint(i))
 		}
-		f.checkConnectionStates(h, append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleBoundConns)...)...)
+		f.checkConnectionStates(h,
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleBoundConns)...)...)
 		f.checkRequestOnConn(h, name(2), "2")
 	})
 	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
@@ -396,7 +398,8 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 			f.checkRequestOnConn(h, name(1), "1")
 			busy := f.acquireLease(h, name(2))
 			f.checkConnectionStates(h, "closed at 0s", "open")
-			if _, err := h.Acquire(context.Background(), message.HTTP11, name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
+			if _, err := h.Acquire(context.Background(), message.HTTP11,
+				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("when the only one is busy: %v", err)
 			}
 			busy.Release()

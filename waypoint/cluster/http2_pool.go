@@ -196,7 +196,8 @@ func (p *HTTP2Pool) openStream(
 				continue
 			case <-ctx.Done():
 				return nil, nil, &ConnectError{
-					FailedHop: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+					FailedHop: "pool", Err: context.Cause(ctx),
+					TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 				}
 			}
 		}

@@ -225,7 +225,8 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 		return Unreachable
 	case was == Unresponsive && s.observation.justResponded:
 		// The host may always be this slow.
-		s.observation.responseGraceTicks = min(max(2*s.observation.responseGraceTicks, 2*ticksPerSecond), maxResponseGraceTicks)
+		s.observation.responseGraceTicks = min(max(2*s.observation.responseGraceTicks, 2*ticksPerSecond),
+			maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
 		s.probe.tick(h)
@@ -245,8 +246,10 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.responseGraceTicks {
 		return false
 	}
-	all, own := c.livenessTotals.sub(e.countsBeforeLastResponse.all), e.requestCounts.sub(e.countsBeforeLastResponse.own)
-	others := float64(all.startedRequests - own.startedRequests + uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
+	all, own := c.livenessTotals.sub(e.countsBeforeLastResponse.all),
+		e.requestCounts.sub(e.countsBeforeLastResponse.own)
+	others := float64(all.startedRequests - own.startedRequests +
+		uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
 	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
 }
@@ -264,7 +267,8 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingTick || len(hops) == 0 || hops[len(hops)-1].Connect == nil {
+	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingTick || len(hops) == 0 ||
+		hops[len(hops)-1].Connect == nil {
 		return false
 	}
 	if e.pingSent = !e.pingSent; e.pingSent {

@@ -82,7 +82,8 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 		p := &fakePods{modes: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
+			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
+			MaxRetries: noBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
 			p.modes[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}

@@ -413,8 +413,10 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 			before := c.snapshot.Load().priorityLevels[0].healthyHostCount
 			time.Sleep(levelRebuildDelay)
 			if synctest.Wait(); before != largeClusterSize-i ||
-				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 || c.pendingEjections.Load() != 0 {
-				t.Errorf("wave %d: %d are healthy, then %d", i, before, c.snapshot.Load().priorityLevels[0].healthyHostCount)
+				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 ||
+				c.pendingEjections.Load() != 0 {
+				t.Errorf("wave %d: %d are healthy, then %d", i, before,
+					c.snapshot.Load().priorityLevels[0].healthyHostCount)
 			}
 		}
 	})

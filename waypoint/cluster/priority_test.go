@@ -8,7 +8,8 @@ func TestSkippedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &clusterSnapshot{
 		priorityLevels: []priorityLevel{
-			{hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
+			{hostSet: hosts, healthyHostCount: 1, hostCount: 1},
+			{hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
 		},
 	}
 	setCapacityAndPanicMode(v.priorityLevels, 0)

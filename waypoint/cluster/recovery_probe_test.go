@@ -347,7 +347,8 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
 			w.controlledHost.MarkAlive()
-			if took := w.timeUntilLiveness(Responsive); took != livenessTickInterval || w.timeUntilLiveness(Unresponsive) != time.Minute {
+			if took := w.timeUntilLiveness(Responsive); took != livenessTickInterval ||
+				w.timeUntilLiveness(Unresponsive) != time.Minute {
 				t.Errorf("back after %v, and then it %v", took, w.controlledHost.Liveness())
 			}
 		})
@@ -424,7 +425,8 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.checkRequestOnConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable || h.IsAvoidedByLB() || f.tunnels[0].endReason != "closed at 1.25s" {
+		if synctest.Wait(); h.Liveness() != Unreachable || h.IsAvoidedByLB() ||
+			f.tunnels[0].endReason != "closed at 1.25s" {
 			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].endReason)
 		}
 	})

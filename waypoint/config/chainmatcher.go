@@ -217,7 +217,8 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 	case t == nil:
 		return &compiled.ProtocolMatch{Chain: m.resolveAction(onMatch)}
 	case in != inputProtocol:
-		return m.failClosedMatch(errors.New("matchers must be nested in this order: authority, address, port, protocol"))
+		return m.failClosedMatch(
+			errors.New("matchers must be nested in this order: authority, address, port, protocol"))
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {

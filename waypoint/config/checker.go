@@ -39,7 +39,8 @@ type Checker struct {
 // NewChecker returns a Checker with an empty cache.
 func NewChecker() *Checker {
 	return &Checker{
-		seed: maphash.MakeSeed(), recentValidHashes: map[uint64]struct{}{}, needsWalkByType: map[protoreflect.FullName]bool{},
+		seed: maphash.MakeSeed(), recentValidHashes: map[uint64]struct{}{},
+		needsWalkByType: map[protoreflect.FullName]bool{},
 	}
 }
 
@@ -136,7 +137,8 @@ func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Va
 		err = c.checkMessage(v, typeURL, name, r.Raw)
 	}
 	if err != nil {
-		return Resource{}, []*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
+		return Resource{},
+			[]*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
 	}
 	if len(v.errs) > 0 {
 		return Resource{}, append(v.errs, chainErrors(r)...)
@@ -256,7 +258,8 @@ func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	case typeIPMatcher:
 		return c.checkIPMatcher(v, a)
 	}
-	c.checkUnlessCached(v, c.hash(hashKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()), func() { v.checkAny(a) })
+	c.checkUnlessCached(v, c.hash(hashKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+		func() { v.checkAny(a) })
 	return true
 }
 

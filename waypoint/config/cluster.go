@@ -124,7 +124,8 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 	failed := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
 		return &clusterBase{
-			template: compiled.Cluster{Name: name, ConfigErr: err}, defaultTransportSocket: &transportSocket{configErr: err},
+			template:                compiled.Cluster{Name: name, ConfigErr: err},
+			defaultTransportSocket:  &transportSocket{configErr: err},
 			securitySettingsUnknown: true,
 		}
 	}

@@ -115,7 +115,9 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 		g.compileListeners()
 	}
 	g.resolveInternalListeners()
-	p := &compiled.Config{Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{}}
+	p := &compiled.Config{
+		Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{},
+	}
 	p.Clusters = g.compileClusters(changed)
 	g.breakRoutingCycles(p)
 	c.nextWarmingDeadline = time.Time{}
@@ -148,7 +150,10 @@ type resourceGraph struct {
 }
 
 func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
-	return &resourceGraph{Compiler: c, resources: res, sharedCache: newSharedCompileCache(), listenerTargets: map[string]internalListenerTarget{}}
+	return &resourceGraph{
+		Compiler: c, resources: res, sharedCache: newSharedCompileCache(),
+		listenerTargets: map[string]internalListenerTarget{},
+	}
 }
 
 // compileListeners drops removed listeners, and recompiles the listeners whose

@@ -27,13 +27,17 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 func directDialHops(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) {
+func (b *clusterBase) compileEndpoints(
+	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
+) {
 	total := 0
 	for _, loc := range cla.GetEndpoints() {
 		total += len(loc.GetLbEndpoints())
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
-	list := endpointBuilder{base: b, cluster: c, dependencies: from, seenKeys: map[string]bool{}, hasSingleEndpoint: total == 1}
+	list := endpointBuilder{
+		base: b, cluster: c, dependencies: from, seenKeys: map[string]bool{}, hasSingleEndpoint: total == 1,
+	}
 	for _, loc := range cla.GetEndpoints() {
 		for _, lb := range loc.GetLbEndpoints() {
 			list.add(loc, lb)

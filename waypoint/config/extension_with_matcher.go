@@ -65,7 +65,8 @@ func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
 	if !ok {
 		return e.Type
 	}
-	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
+	inner, _ := c.unpack(
+		m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
 	return wrappedFilterPrefix + inner.Type
 }
 

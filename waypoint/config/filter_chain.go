@@ -119,7 +119,8 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 	}
 	c.compileNetworkFilters(fc.GetFilters())
 	c.chain.inputs = c.dependencies.inputs
-	c.chain.fieldUsage = append(c.chain.fieldUsage, g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessages, fc)...))
+	c.chain.fieldUsage = append(c.chain.fieldUsage,
+		g.fieldCounter.countFields(c.anyDecoder, append(c.extraMessages, fc)...))
 	if err := errors.Join(append(c.errs, failClosedError(c.chain.fieldUsage...))...); err != nil {
 		c.chain.failClosed(err)
 	}

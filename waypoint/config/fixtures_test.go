@@ -93,7 +93,8 @@ func dumpReport(r *Report) string {
 	}
 	for _, e := range r.UnsupportedFields {
 		if e.Class > xdsfields.Inert {
-			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.ExampleValue, e.Resource, e.Reason)
+			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.ExampleValue,
+				e.Resource, e.Reason)
 		}
 	}
 	for _, n := range r.Notes {

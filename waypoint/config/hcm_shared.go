@@ -47,8 +47,10 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 	c.chain.notes = append(c.chain.notes, m.chain.notes...)
 	c.chain.pendingResources = append(c.chain.pendingResources, m.chain.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.dependencies.inputs.resourceLookups = append(c.dependencies.inputs.resourceLookups, m.dependencies.inputs.resourceLookups...)
-	c.dependencies.inputs.pendingFilterResources = append(c.dependencies.inputs.pendingFilterResources, m.dependencies.inputs.pendingFilterResources...)
+	c.dependencies.inputs.resourceLookups = append(c.dependencies.inputs.resourceLookups,
+		m.dependencies.inputs.resourceLookups...)
+	c.dependencies.inputs.pendingFilterResources = append(c.dependencies.inputs.pendingFilterResources,
+		m.dependencies.inputs.pendingFilterResources...)
 	c.chain.fieldUsage = append(c.chain.fieldUsage, m.chain.fieldUsage...)
 	if m.chain.result.HTTP == nil {
 		return
@@ -79,7 +81,9 @@ func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 		return x
 	}
 	x.compileHCMOptions(manager)
-	x.chain.fieldUsage = []*fieldUsage{c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessages, manager)...)}
+	x.chain.fieldUsage = []*fieldUsage{
+		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.extraMessages, manager)...),
+	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
 	x.anyDecoder, x.extraMessages = nil, nil

@@ -24,7 +24,9 @@ func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.Ca
 		e, err := d.unpack(f.StatefulFormatter.GetTypedConfig())
 		if c, ok := e.Message.(*casev3.PreserveCaseFormatterConfig); ok && err == nil {
 			proper := casev3.PreserveCaseFormatterConfig_PROPER_CASE
-			return header.CaseFormat{Preserve: true, ProperCaseAddedHeaders: c.GetFormatterTypeOnEnvoyHeaders() == proper}
+			return header.CaseFormat{
+				Preserve: true, ProperCaseAddedHeaders: c.GetFormatterTypeOnEnvoyHeaders() == proper,
+			}
 		}
 	}
 	return header.CaseFormat{}

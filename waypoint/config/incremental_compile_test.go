@@ -91,7 +91,9 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			editResource(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 				l.FilterChains[0].Filters[0].Name = "x"
 			})
-		}, []string{"cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000, "cluster " + service9000}},
+		}, []string{
+			"cluster encap", "cluster " + helloPort5000Name, "cluster " + service7000, "cluster " + service9000,
+		}},
 		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s ResourceSet) {
 			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 				l.FilterChains[0].Filters[0].Name = "x"

@@ -131,7 +131,9 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
-	r := &compiledIPRange{chainRefs: x.chainRefs, leafErrors: x.leafErrors, fieldUsage: m.fieldCounter.countFields(x.decoder, one)}
+	r := &compiledIPRange{
+		chainRefs: x.chainRefs, leafErrors: x.leafErrors, fieldUsage: m.fieldCounter.countFields(x.decoder, one),
+	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)
 		if err != nil {

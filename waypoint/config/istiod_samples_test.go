@@ -22,5 +22,6 @@ func TestSamplesCompileCompletely(t *testing.T) {
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
 		t.Fatalf("listeners: %+v", p.Listeners)
 	}
-	t.Logf("%d honoured, %d inert", rep.FieldCountsByClass[xdsfields.Supported], rep.FieldCountsByClass[xdsfields.Inert])
+	t.Logf("%d honoured, %d inert", rep.FieldCountsByClass[xdsfields.Supported],
+		rep.FieldCountsByClass[xdsfields.Inert])
 }

@@ -159,7 +159,8 @@ func (g *resourceGraph) routeCannotDeny(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupported, func(f unsupportedFieldUse) bool {
-		return f.Class == xdsfields.FailClosed
-	})
+	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupported,
+		func(f unsupportedFieldUse) bool {
+			return f.Class == xdsfields.FailClosed
+		})
 }

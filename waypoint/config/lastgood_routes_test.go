@@ -193,7 +193,8 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 				t.Error("another service is held back")
 			}
 			p.res = loadSampleResources(t)
-			if chains, report = p.compile(); chains[helloPort5000Name].ConfigErr != nil || len(report.UnappliedResources) > 0 {
+			if chains, report = p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
+				len(report.UnappliedResources) > 0 {
 				t.Errorf("it is taken back, and still %+v", report.UnappliedResources)
 			}
 		})
@@ -274,7 +275,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			p.compile()
 			p.editHCM(helloPort5000Name, x.change)
 			chains, report := p.compile()
-			if len(report.UnappliedResources) != 1 || report.UnappliedResources[0].UsesLastGood != (x.equivalent != nil) ||
+			if len(report.UnappliedResources) != 1 ||
+				report.UnappliedResources[0].UsesLastGood != (x.equivalent != nil) ||
 				!report.UnappliedResources[0].NotifyIstiod {
 				t.Errorf("the report has %+v", report.UnappliedResources)
 			}
@@ -286,7 +288,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				want := newPushSimulator(t)
 				want.editHCM(helloPort5000Name, x.equivalent)
 				want.compile()
-				if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(want.compiler.latestConfig); got != want {
+				if got, want := dumpConfig(p.compiler.latestConfig),
+					dumpConfig(want.compiler.latestConfig); got != want {
 					t.Error(firstDifference(want, got))
 				}
 				held := chains[helloPort5000Name]
@@ -302,12 +305,14 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
-			if chains, report := fresh.compile(); chains[helloPort5000Name].ConfigErr == nil || len(report.UnappliedResources) != 1 ||
+			if chains, report := fresh.compile(); chains[helloPort5000Name].ConfigErr == nil ||
+				len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].UsesLastGood {
 				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
 			}
 			p.res = loadSampleResources(t)
-			if chains, report := p.compile(); chains[helloPort5000Name].ConfigErr != nil || len(report.UnappliedResources) > 0 {
+			if chains, report := p.compile(); chains[helloPort5000Name].ConfigErr != nil ||
+				len(report.UnappliedResources) > 0 {
 				t.Errorf("the mistake is taken back, and still %+v", report.UnappliedResources)
 			}
 		})

@@ -60,7 +60,9 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 	l, chains, err := r.takeListener()
 	if err != nil { // the kind is unknown, so fail both
 		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
-		out.internalListener = &compiled.InternalListener{Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err}
+		out.internalListener = &compiled.InternalListener{
+			Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err,
+		}
 		return out
 	}
 	c := &listenerCompiler{anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previous: old}

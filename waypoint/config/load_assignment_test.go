@@ -121,7 +121,8 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Errorf("%s: it is not what the resources say:\n%s", push.name,
 				firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
-		if report.FieldCountsByClass != wantReport.FieldCountsByClass || fmt.Sprint(report.FailedParts) != fmt.Sprint(wantReport.FailedParts) {
+		if report.FieldCountsByClass != wantReport.FieldCountsByClass ||
+			fmt.Sprint(report.FailedParts) != fmt.Sprint(wantReport.FailedParts) {
 			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountsByClass, report.FailedParts,
 				wantReport.FieldCountsByClass, wantReport.FailedParts)
 		}
@@ -185,7 +186,8 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 			b.ReportAllocs()
 			reportCPUTime(b)
 			for i := 0; b.Loop(); i++ {
-				r, problems := check.Accept(TypeEndpoint, helloPort5000Name, versions[i%2], res.Endpoints[helloPort5000Name])
+				r, problems := check.Accept(TypeEndpoint, helloPort5000Name, versions[i%2],
+					res.Endpoints[helloPort5000Name])
 				if len(problems) > 0 {
 					b.Fatal(problems)
 				}

@@ -50,8 +50,9 @@ func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 	opt := fakeOptions()
 	opt.Filters = builtin.Registry(builtin.Dependencies{Stats: &metrics.Stats{}, Mesh: &metrics.Mesh{},
 		Peer: func(netip.Addr) *telemetry.Peer { return nil }})
-	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c", Filters: []*listenerv3.Filter{
-		{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})
+	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
+		Filters: []*listenerv3.Filter{
+			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})
 	return ch.result.ConfigErr
 }
 

@@ -149,7 +149,9 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 // keyWithRoutes extends the key of the named filter with its per-route
 // configuration, and with the conditions under which that applies. Routes that
 // do not mention the filter leave the key unchanged.
-func recheckKeyWithRoutes(key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration) recheck.FilterConfigKey {
+func recheckKeyWithRoutes(
+	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
+) recheck.FilterConfigKey {
 	h := sha256.New()
 	hashBytes(h, key[:])
 	if off {

@@ -96,7 +96,8 @@ func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
 	c, _ := e.Message.(*structpb.Struct)
 	for _, name := range []string{"baggage_key", "baggageKey"} {
 		if key := c.GetFields()[name].GetStringValue(); key != "" && baggage != "" {
-			p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{key: key, value: formatString{{literal: baggage}}})
+			p.filterStateEntries = append(p.filterStateEntries,
+				filterStateEntry{key: key, value: formatString{{literal: baggage}}})
 		}
 	}
 }

@@ -144,7 +144,9 @@ func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error
 
 // hopsToCluster returns the hops that reach the endpoint of the forwarder's
 // cluster. shared is the filter state that is passed upstream.
-func (p *tunnelForwarder) hopsToCluster(e forwarderContext, shared map[string]filterStateValue) ([]compiled.Hop, error) {
+func (p *tunnelForwarder) hopsToCluster(
+	e forwarderContext, shared map[string]filterStateValue,
+) ([]compiled.Hop, error) {
 	c := &p.cluster
 	switch {
 	case c.nextForwarder != nil:

@@ -56,7 +56,8 @@ func (l *Log) ApplicationResponses() []FailureCount {
 	for _, seen := range l.events.Summaries() {
 		if n, ok := seen.LatestExample.(appResponseEvent); ok {
 			all = append(all, FailureCount{
-				LogEntry: *n.entry, GroupID: strconv.Itoa(n.entry.Status), Count: seen.Count, LastSeen: seen.LastEventAt,
+				LogEntry: *n.entry, GroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
+				LastSeen: seen.LastEventAt,
 			})
 		}
 	}

@@ -87,7 +87,8 @@ func (l *Log) FailureGroups() []FailureCount {
 	for _, seen := range l.events.Summaries() {
 		if line, ok := seen.LatestExample.(*LogEntry); ok {
 			all = append(all, FailureCount{
-				LogEntry: *line, GroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count, LastSeen: seen.LastEventAt,
+				LogEntry: *line, GroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count,
+				LastSeen: seen.LastEventAt,
 			})
 		}
 	}

@@ -28,7 +28,10 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 		{name: "short delay and a slow pod", delayed: true, lastAttempt: at(10), sent: at(11)},
 		{name: "short delay and no connection", delayed: true, lastAttempt: at(10)},
 		{name: "slow pod and a retry", firstAttempt: at(1), lastAttempt: at(800), sent: at(801)},
-		{name: "short delay, slow pod and a retry", delayed: true, firstAttempt: at(10), lastAttempt: at(800), sent: at(801)},
+		{
+			name: "short delay, slow pod and a retry", delayed: true, firstAttempt: at(10),
+			lastAttempt: at(800), sent: at(801),
+		},
 	} {
 		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(time.Second)}
 		r.Timing.PoolWait, r.Timing.UpstreamFirstTx = tt.lastAttempt, tt.sent

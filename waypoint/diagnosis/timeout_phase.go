@@ -36,7 +36,8 @@ func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
-	case c.AwaitingUpload, received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
+	case c.AwaitingUpload,
+		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
 		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
 	}
 	if f.Cause == failures.NoAnswer {

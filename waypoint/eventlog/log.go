@@ -98,9 +98,10 @@ func New(log *slog.Logger) *Log {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Log{
-		log: log, wake: make(chan struct{}, 1), counters: map[EventKey]*Counter{}, causeLoggedAt: map[EventKey]*time.Time{},
-		reasonCounts: map[EventKey]int{},
-		repeatBucket: tokenBucket{size: repeatBurst}, newCauseBucket: tokenBucket{size: newCauseBurst},
+		log: log, wake: make(chan struct{}, 1), counters: map[EventKey]*Counter{},
+		causeLoggedAt: map[EventKey]*time.Time{},
+		reasonCounts:  map[EventKey]int{},
+		repeatBucket:  tokenBucket{size: repeatBurst}, newCauseBucket: tokenBucket{size: newCauseBurst},
 	}
 }
 
@@ -247,7 +248,8 @@ func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait 
 	t = l.pendingCounters[i]
 	l.pendingCounters = slices.Delete(l.pendingCounters, i, i+1)
 	times, event = t.countSinceLastLine, t.pendingExample
-	t.pendingExample, t.countSinceLastLine, t.exampleRequested, t.lastLoggedAt, *t.causeLoggedAt = nil, 0, false, now, now
+	t.pendingExample, t.countSinceLastLine, t.exampleRequested, t.lastLoggedAt, *t.causeLoggedAt = nil,
+		0, false, now, now
 	return t, times, event, 0
 }
 

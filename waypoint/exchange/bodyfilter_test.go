@@ -57,12 +57,14 @@ func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
 		p := &bodyFilterChain{
-			buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCounter)},
+			buffered: []byte(body), complete: true,
+			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCounter)},
 		}
 		for range 2 {
 			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
-				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(p.buffered)),
+				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body),
+					abbreviateRepeatedChars(string(p.buffered)),
 					formatFields(p.trailer), err)
 			}
 		}

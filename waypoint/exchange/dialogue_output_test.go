@@ -21,15 +21,17 @@ func (d *scriptedDialogue) Log(r *telemetry.Record) {
 	d.mu.Lock()
 	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
 	d.mu.Unlock()
-	d.accessLogPeer.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags, r.ResponseCodeDetails,
+	d.accessLogPeer.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags,
+		r.ResponseCodeDetails,
 		r.Attempts, r.BytesReceived, r.BytesSent), false)
 	if f := r.Failure; f != nil {
 		d.accessLogPeer.recordEvent("failure"+
 			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
 	if slices.Contains(d.shownHeaders, "record") {
-		d.accessLogPeer.recordEvent("record"+formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
-			"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
+		d.accessLogPeer.recordEvent("record"+
+			formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
+				"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
 		d.accessLogPeer.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
 	}
 }

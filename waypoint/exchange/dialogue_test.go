@@ -64,8 +64,9 @@ func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt",
 
 func runDialogue(t *testing.T, section string) string {
 	d := &scriptedDialogue{
-		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeerByRole: map[string]*testPeer{},
-		connCounts: map[string]int{},
+		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}),
+		latestPeerByRole: map[string]*testPeer{},
+		connCounts:       map[string]int{},
 	}
 	var out strings.Builder
 	for line := range strings.Lines(section) {
@@ -186,7 +187,8 @@ func (d *scriptedDialogue) startProxy() {
 		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
 	}
 	if slices.Contains(d.shownHeaders, "record") {
-		d.connInfo.TunnelStart, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
+		d.connInfo.TunnelStart, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
+			telemetry.WantPolicyTime
 	}
 	local, remote := d.newPipe()
 	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
@@ -235,7 +237,8 @@ func (d *scriptedDialogue) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	c := &Connection{
-		Conn: s.Tunnel(), Info: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2, H2Options: &h2.Options{Logger: discardLogger},
+		Conn: s.Tunnel(), Info: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
+		H2Options:        &h2.Options{Logger: discardLogger},
 		AlreadyReadBytes: make([]byte, 3),
 	}
 	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
@@ -248,7 +251,9 @@ func (d *scriptedDialogue) serveHBONEStream(s *h2.Stream) {
 
 // newTunnelHandler simulates internal listeners. Only the listener named "echo"
 // has a service, which echoes its input.
-func (d *scriptedDialogue) newTunnelHandler(x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener) TunnelHandler {
+func (d *scriptedDialogue) newTunnelHandler(
+	x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener,
+) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}

@@ -81,7 +81,8 @@ func (env *Env) ServeConn(c *Connection) error {
 		p.CloseIdle(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
 	o := h1.Options{
-		Prefix: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10, MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
+		Prefix: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
+		MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
 		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: env.MemoryBudget,
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
 	}

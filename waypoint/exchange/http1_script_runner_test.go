@@ -198,7 +198,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: unreachableBreakerLimit, MaxPending: unreachableBreakerLimit, MaxRequests: unreachableBreakerLimit, MaxRetries: unreachableBreakerLimit,
+			MaxConnections: unreachableBreakerLimit, MaxPending: unreachableBreakerLimit,
+			MaxRequests: unreachableBreakerLimit, MaxRetries: unreachableBreakerLimit,
 		},
 		Endpoints: []*compiled.Endpoint{{
 			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,

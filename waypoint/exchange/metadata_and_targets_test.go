@@ -45,11 +45,13 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 			`,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
 		w.cluster.Metadata = newTestMetadata(t, "cluster")
 		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
-		w.httpManager.Filters = []compiled.Filter{compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			x.Metadata.SetString("mine", "from", "filter")
-			x.State.Set("who", "me", filter.NotShared)
-			return filter.Continue
-		}))}
+		w.httpManager.Filters = []compiled.Filter{
+			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
+				x.Metadata.SetString("mine", "from", "filter")
+				x.State.Set("who", "me", filter.NotShared)
+				return filter.Continue
+			})),
+		}
 		seen := 0
 		w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
 			seen++

@@ -182,7 +182,9 @@ func (k *endReason) reply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
 		return k.resetReply("", false)
 	}
-	a := filter.Reply{Status: k.status, Flag: k.responseFlag, Details: k.responseCodeDetails, Body: k.replyBody, Cause: k.cause}
+	a := filter.Reply{
+		Status: k.status, Flag: k.responseFlag, Details: k.responseCodeDetails, Body: k.replyBody, Cause: k.cause,
+	}
 	if !k.hasClass(classTimeout) {
 		a.Reason = k.explanation
 	}
@@ -296,7 +298,8 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	case f.endReason == retriableResponse: // decided when the response arrived
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
-	case (f.requestNotSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestNotRetriable) && !s.resentOutsidePolicy:
+	case (f.requestNotSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
+		!s.resentOutsidePolicy:
 		s.resentOutsidePolicy = true
 		e.env.Stats.Retries.Add(1)
 		return true

@@ -238,7 +238,8 @@ func (b *requestBody) copyToUpstream() {
 		p.Bytes = out
 		if n := len(out); n > 0 {
 			size := len(b.buffered) + n
-			if keep = keep && size <= b.retryBufferLimit() && !b.responseStarted.Load() && b.reserveForRetry(size); keep {
+			if keep = keep && size <= b.retryBufferLimit() && !b.responseStarted.Load() &&
+				b.reserveForRetry(size); keep {
 				b.buffered = append(b.buffered, out...)
 			} else {
 				b.discardBuffer()

@@ -33,7 +33,8 @@ func TestPrioritiesUpdateEveryAttempt(t *testing.T) {
 		skip     uint16 // excluded by the next attempt
 	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
 		if p.recordAttempt(step.priority); p.nextExcludedPriorities() != step.skip {
-			t.Errorf("after priority %d it leaves out %b, want %b", step.priority, p.nextExcludedPriorities(), step.skip)
+			t.Errorf("after priority %d it leaves out %b, want %b", step.priority,
+				p.nextExcludedPriorities(), step.skip)
 		}
 	}
 }

@@ -75,8 +75,12 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	},
 	"cluster connects-within": func(w *testEnv, v string) { w.cluster.ConnectTimeout = mustParseDuration(v) },
 	"cluster empty":           func(w *testEnv, _ string) { w.cluster.Endpoints = nil },
-	"chain speaks":            func(w *testEnv, v string) { w.clientUsesHTTP2, w.onHBONEPort = v != "HTTP/1.1", v == "HBONE" },
-	"chain head-within":       func(w *testEnv, v string) { w.httpManager.RequestHeadersTimeout = mustParseDuration(v) },
+	"chain speaks": func(w *testEnv, v string) {
+		w.clientUsesHTTP2, w.onHBONEPort = v != "HTTP/1.1", v == "HBONE"
+	},
+	"chain head-within": func(w *testEnv, v string) {
+		w.httpManager.RequestHeadersTimeout = mustParseDuration(v)
+	},
 	"chain serves": func(w *testEnv, v string) {
 		n, _ := strconv.Atoi(v)
 		w.httpManager.Lifetime.MaxRequests = uint32(n)

@@ -219,14 +219,16 @@ func (e *exchange) TakeBody() filter.BodySource {
 			e.sendContinue()
 		}
 		down := e.downstream
-		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime, e.env.MemoryBudget)
+		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime,
+			e.env.MemoryBudget)
 	}
 	p := e.responseBody()
 	if p.complete {
 		return p.takeBody(nil, nil, e.env.MemoryBudget)
 	}
 	up := e.lease.Stream
-	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime, e.env.MemoryBudget)
+	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime,
+		e.env.MemoryBudget)
 }
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].

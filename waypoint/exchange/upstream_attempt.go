@@ -147,7 +147,9 @@ func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.Str
 // classifyDialError converts a connection error to a failure. It reports the
 // error to outlier detection if host is at fault.
 func (a *attempt) classifyDialError(host *cluster.Host, err error) *attemptFailure {
-	f := &attemptFailure{endReason: connectFailure, transportReason: cluster.TransportFailureReason(err), host: host, err: err}
+	f := &attemptFailure{
+		endReason: connectFailure, transportReason: cluster.TransportFailureReason(err), host: host, err: err,
+	}
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
 		f.endReason = connectTimeout
 	}
@@ -289,5 +291,7 @@ func (a *attempt) classifyStreamError(err error) *attemptFailure {
 	case reset && !r.ConnLost:
 		return &attemptFailure{endReason: localReset}
 	}
-	return &attemptFailure{endReason: connTerminated, staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF)}
+	return &attemptFailure{
+		endReason: connTerminated, staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
+	}
 }

@@ -133,7 +133,8 @@ func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length in
 			"both Transfer-Encoding and Content-Length are set")
 	case c.transferEncodingCount > 0 && v == message.HTTP10:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in HTTP/1.0")
-	case c.transferEncodingCount > 1 || c.transferEncodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
+	case c.transferEncodingCount > 1 ||
+		c.transferEncodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
 		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
 	case c.transferEncodingCount == 1:

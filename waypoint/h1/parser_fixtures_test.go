@@ -51,7 +51,8 @@ func runFixtureFile(t *testing.T, file string) {
 		if slow := read(t, in, with, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
 			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
 		}
-		if apart := read(t, in, incrementalReadOption+with, 1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
+		if apart := read(t, in, incrementalReadOption+with,
+			1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
 			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
 				title, apart, got)
 		}
@@ -173,7 +174,8 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 	defer func() { _ = local.Close() }()
 	s := c.Stream()
 	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
-	if m := strings.Fields(strings.TrimPrefix(with, incrementalReadOption)); len(m) > 0 && m[0] == strings.ToUpper(m[0]) {
+	if m := strings.Fields(strings.TrimPrefix(with, incrementalReadOption)); len(m) > 0 &&
+		m[0] == strings.ToUpper(m[0]) {
 		req.Method = m[0]
 	}
 	if _, p, ok := strings.Cut(with, "upgrade "); ok {

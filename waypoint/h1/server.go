@@ -291,7 +291,8 @@ func (s *ServerStream) prepareForReuse() bool {
 // connection can be reused. It returns false if the body is too large or too
 // slow.
 func (s *ServerStream) discardBody() bool {
-	return (s.in.bodyKind != fixedLengthBody || s.in.remainingBodyBytes <= maxBodyDrainBytes) && s.discardInput(maxBodyDrainBytes)
+	return (s.in.bodyKind != fixedLengthBody || s.in.remainingBodyBytes <= maxBodyDrainBytes) &&
+		s.discardInput(maxBodyDrainBytes)
 }
 
 // linger half-closes the connection and discards incoming data until the client

@@ -69,7 +69,8 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 			}
 		}
 		h := parseFrameHeader(head)
-		if h.typ != frameData || h.has(flagPadded) || h.length < minZeroCopyBytes || h.length > int(c.opts.MaxFrameSize) {
+		if h.typ != frameData || h.has(flagPadded) || h.length < minZeroCopyBytes ||
+			h.length > int(c.opts.MaxFrameSize) {
 			c.finishReadBatch()
 			return n, nil
 		}

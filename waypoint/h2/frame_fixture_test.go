@@ -272,7 +272,8 @@ func (f *frameFixture) sendFrame(typ string, id uint32, end, more bool, pad int,
 			_ = f.framer.WriteContinuation(id, !more, f.headerBlockBuf.Bytes())
 			return
 		}
-		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.headerBlockBuf.Bytes(), EndStream: end,
+		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id,
+			BlockFragment: f.headerBlockBuf.Bytes(), EndStream: end,
 			EndHeaders: !more,
 			PadLength:  uint8(max(pad, 0)), Priority: priority})
 	case "DATA":

@@ -178,7 +178,9 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	// trailers.
 	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
-	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedState) { v.streams[1].headerBlockCount++ })
+	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedState) {
+		v.streams[1].headerBlockCount++
+	})
 	credit(1, 100)
 	data(1, other, 0, false)
 	credit(1, 50)

@@ -118,7 +118,8 @@ func FuzzServer(f *testing.F) {
 			}
 		}
 		for _, other := range stats[1:] {
-			if stats[0].StreamsOpened != other.StreamsOpened && stats[0].StreamsRefused == 0 && other.StreamsRefused == 0 {
+			if stats[0].StreamsOpened != other.StreamsOpened && stats[0].StreamsRefused == 0 &&
+				other.StreamsRefused == 0 {
 				t.Errorf("in pieces %+v, at once or in bulk %+v", stats[0], other)
 			}
 		}

@@ -244,7 +244,8 @@ const maxEarnedTokens = 1 << 20
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	if sent := c.out.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.earnedTokens = int(min(int64(c.controlFrameLimiter.earnedTokens)+sent*controlFramesPerDataFrame,
+		c.controlFrameLimiter.earnedTokens = int(min(int64(c.controlFrameLimiter.earnedTokens)+
+			sent*controlFramesPerDataFrame,
 			maxEarnedTokens))
 	}
 	if !c.controlFrameLimiter.take(n) {

@@ -81,7 +81,8 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	w.queueDrained = false
 	if c.opts.Budget.shouldShrinkWindows() {
 		if smaller := max(w.size/2, min(w.initialSize, shrunkWindowSize)); smaller < w.size {
-			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize) - windowGrowth(smaller, w.initialSize))
+			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size,
+				w.initialSize) - windowGrowth(smaller, w.initialSize))
 			w.size = smaller
 		}
 		return

@@ -41,7 +41,10 @@ func (s *stagingConn) Write(p []byte) (int, error) {
 }
 
 func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
-	p := &scriptedPeer{runner: sc, sentBodyBytes: map[uint32]int{}, receivedBodyBytes: map[uint32]int{}, decoder: hpack.NewDecoder(4096, nil)}
+	p := &scriptedPeer{
+		runner: sc, sentBodyBytes: map[uint32]int{}, receivedBodyBytes: map[uint32]int{},
+		decoder: hpack.NewDecoder(4096, nil),
+	}
 	f := &frameFixture{t: sc.t, peerConn: &p.stagedOutput, framer: http2.NewFramer(&p.stagedOutput, nil)}
 	f.enc, f.framer.AllowIllegalWrites = hpack.NewEncoder(&f.headerBlockBuf), true
 	p.fixture, p.framer = f, http2.NewFramer(nil, &p.in)
@@ -157,7 +160,8 @@ func (p *scriptedPeer) writeData(id uint32, n int, more []string) {
 		}
 	}
 	for range times {
-		_ = p.fixture.framer.WriteDataPadded(id, slices.Contains(more, "end"), patternBytes(p.sentBodyBytes[id], n), padding)
+		_ = p.fixture.framer.WriteDataPadded(id, slices.Contains(more, "end"),
+			patternBytes(p.sentBodyBytes[id], n), padding)
 		p.sentBodyBytes[id] += n
 	}
 }

@@ -115,7 +115,8 @@ func (s *Stream) estimatePeerReadBytes() {
 		return
 	}
 	w.framesReceivedAtReply = frames
-	w.peerReadBytes = max(w.peerReadBytes, min(w.sentBeforeReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
+	w.peerReadBytes = max(w.peerReadBytes,
+		min(w.sentBeforeReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
 	w.sentBeforeReply = w.peakWindow - w.window
 }
 

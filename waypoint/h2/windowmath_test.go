@@ -18,20 +18,24 @@ const (
 func TestWindowShareMarks(t *testing.T) {
 	for _, want := range []sendWindowSharing{
 		{
-			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib, mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
+			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
+			mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
 			mediumStreamQuota: kib, smallStreamQuota: kib,
 		},
 		{
-			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128, smallQuotaThreshold: 65532,
-			mediumStreamQuota: 16383, smallStreamQuota: 2621,
+			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128,
+			smallQuotaThreshold: 65532,
+			mediumStreamQuota:   16383, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib, mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
+			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
+			mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
 			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202, mediumQuotaThreshold: 512 * kib,
-			smallQuotaThreshold: 128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
+			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
+			mediumQuotaThreshold: 512 * kib,
+			smallQuotaThreshold:  128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
 		},
 	} {
 		var got sendWindowSharing

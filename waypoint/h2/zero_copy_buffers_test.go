@@ -136,7 +136,8 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
 	blocks := []queuedBlock{{1, c}}
-	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil || blocks[0].chunk != nil ||
+	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
+		blocks[0].chunk != nil ||
 		o.writeSlices[0] != nil {
 		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil,
 			o.writeSlices[0] != nil)

@@ -61,7 +61,9 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 	cfg := newServerTLSConfig()
 	cfg.SessionTicketsDisabled = true // the client would not read the tickets
 	synctest.Test(t, func(t *testing.T) {
-		p := &testAcceptor{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
+		p := &testAcceptor{
+			t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1),
+		}
 		p.Acceptor = &Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
@@ -311,7 +313,9 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 // after one to two seconds. OnParked must be called for that, and for the
 // tunnels of a closed connection.
 func TestIdleTunnelsAreParked(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) { p.OnTunnelsParked = func(n int) { p.recordEvent(n) } }, func(p *testAcceptor) {
+	withTestAcceptor(t, func(p *testAcceptor) {
+		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
+	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
 		time.Sleep(2*time.Second - 1)
@@ -329,7 +333,9 @@ func TestIdleTunnelsAreParked(t *testing.T) {
 }
 
 func TestManyGoroutinesSpeedUpParking(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) { p.OnTunnelsParked = func(n int) { p.recordEvent(n) } }, func(p *testAcceptor) {
+	withTestAcceptor(t, func(p *testAcceptor) {
+		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
+	}, func(p *testAcceptor) {
 		for range busyGoroutineCount {
 			go time.Sleep(time.Second)
 		}

@@ -57,7 +57,8 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 func TestRecordsArriveInOrder(t *testing.T) {
 	server, client := newTLSPair(t)
 	sizes := []int{
-		1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxRecordBatchBytes - 1, maxRecordBatchBytes, maxRecordBatchBytes + 1,
+		1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxRecordBatchBytes - 1, maxRecordBatchBytes,
+		maxRecordBatchBytes + 1,
 		5*maxRecordBatchBytes + 7, 10,
 	}
 	var want bytes.Buffer
@@ -164,7 +165,8 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 		do            string
 		size, arrives int
 	}{
-		{"", 1, 1}, {"hold", 10, 0}, {"", maxRecordBatchBytes - 11, 0}, {"", 1, maxRecordBatchBytes}, {"", 5, 0}, {"flush", 1, 6},
+		{"", 1, 1}, {"hold", 10, 0}, {"", maxRecordBatchBytes - 11, 0}, {"", 1, maxRecordBatchBytes}, {"", 5, 0},
+		{"flush", 1, 6},
 		{"flush", 2, 2},
 	} {
 		got := make(chan []byte, 1)

@@ -127,7 +127,8 @@ func (h *Recorder) sampleAllServices() {
 	for host, s := range h.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
-		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries || host == "" && len(h.services) < maxServices {
+		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries ||
+			host == "" && len(h.services) < maxServices {
 			s.retired.Store(true)
 			delete(h.services, host)
 		}
@@ -181,7 +182,8 @@ func (h *Recorder) Report(hosts []string) *Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	report := &Report{
-		End: now, StepSeconds: SampleInterval.Seconds(), Changes: recentChanges(h.configChangeTimes, now), Services: map[string]Series{},
+		End: now, StepSeconds: SampleInterval.Seconds(), Changes: recentChanges(h.configChangeTimes, now),
+		Services: map[string]Series{},
 	}
 	if len(h.services) > 0 {
 		report.End = h.lastSampleTime

@@ -97,7 +97,9 @@ const commonFieldPath = "common_tls_context"
 // compileCommon compiles ctx and marks the secrets that it refers to as
 // required. outer is the upstream or downstream context that contains ctx, and
 // is checked for unsupported fields.
-func (s *Store) compileCommonContext(outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool) (*commonTLSContext, error) {
+func (s *Store) compileCommonContext(
+	outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool,
+) (*commonTLSContext, error) {
 	if err := checkSupportedFields(outer); err != nil {
 		return nil, err
 	}
@@ -211,7 +213,9 @@ func (c *commonTLSContext) Ready() error {
 // selectCertificate returns the first local certificate for which supports
 // returns nil. If the peer supports none of them, it returns the first
 // certificate.
-func (c *commonTLSContext) selectCertificate(supports func(*tls.Certificate) error) (first *tls.Certificate, err error) {
+func (c *commonTLSContext) selectCertificate(
+	supports func(*tls.Certificate) error,
+) (first *tls.Certificate, err error) {
 	for _, e := range c.certs {
 		cert, err := e.certificate()
 		if err != nil {

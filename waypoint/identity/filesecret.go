@@ -80,7 +80,8 @@ func (s *Store) loadFileSecret(e *secretEntry, paths []string) error {
 	if e.name == systemRootsName {
 		for _, p := range paths {
 			if pem, err := readSecretFile(s.rootDir, p); err == nil {
-				return s.setSecret(e.name, contentVersion(pem), newTrustAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
+				return s.setSecret(e.name, contentVersion(pem),
+					newTrustAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
 			}
 		}
 		return fmt.Errorf("no system CA bundle found in %s; add one to the image", strings.Join(paths, ", "))

@@ -167,7 +167,8 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 				writeFile(t, nil, root, c.obstacle)
 			}
 			s := NewStore(StoreOptions{})
-			wantError(t, newFileSource(SourceConfig{RootDir: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s),
+			wantError(t, newFileSource(SourceConfig{RootDir: root, OutputDir: c.output}, fileMountedDir,
+				c.parts).load(s),
 				c.err)
 			wantRoots(t, s, TrustBundle, "mesh")
 			for name, data := range files {

@@ -19,7 +19,8 @@ type fileSource struct {
 
 func newFileSource(c SourceConfig, dir string, p credentialParts) *fileSource {
 	return &fileSource{
-		dir: filepath.Join(c.RootDir, dir), providedCredentials: p, log: c.Log, outputDir: resolveOutputDir(c), rootDir: c.RootDir,
+		dir: filepath.Join(c.RootDir, dir), providedCredentials: p, log: c.Log, outputDir: resolveOutputDir(c),
+		rootDir: c.RootDir,
 	}
 }
 
@@ -63,7 +64,8 @@ func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, 
 func (f *fileSource) load(store *Store) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.providedCredentials.roots || name != rootCertFile && !f.providedCredentials.keyPair {
+		if name == rootCertFile && !f.providedCredentials.roots ||
+			name != rootCertFile && !f.providedCredentials.keyPair {
 			continue
 		}
 		var err error

@@ -199,7 +199,8 @@ func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad
 		return nil, nil
 	}
 	for _, l := range busiest.conns {
-		if victim == nil || l.stalledStreams > victim.stalledStreams || l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams {
+		if victim == nil || l.stalledStreams > victim.stalledStreams ||
+			l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams {
 			victim = l
 		}
 	}

@@ -111,12 +111,13 @@ type WorkKind struct {
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * maxLiveMemoryFraction), runtimeMetrics: []metrics.Sample{
-		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
-		{Name: "/memory/classes/os-stacks:bytes"},
-		{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
-		{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
-	}}
+	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * maxLiveMemoryFraction),
+		runtimeMetrics: []metrics.Sample{
+			{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
+			{Name: "/memory/classes/os-stacks:bytes"},
+			{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
+			{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
+		}}
 	if m.opts.OnWorkChange == nil {
 		m.opts.OnWorkChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}

@@ -57,7 +57,8 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 	}
 	if len(secret.Chain) > 0 {
 		v = &validityPeriod{secret.Chain[0].NotBefore, secret.Chain[0].NotAfter}
-		if received := secret.LastUpdated; received.After(v.notBefore) && received.Sub(v.notBefore) <= maxCertBackdating {
+		if received := secret.LastUpdated; received.After(v.notBefore) &&
+			received.Sub(v.notBefore) <= maxCertBackdating {
 			v.notBefore = received
 		}
 	}

@@ -78,10 +78,13 @@ func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Con
 // confirm records that istiod sent a response for typeURL on the given stream,
 // and that next is the resulting configuration. It reports whether this newly
 // confirms the delayed empty configuration, which requires a different stream.
-func (w *emptyConfigGuard) confirmEmptyConfig(typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64) bool {
+func (w *emptyConfigGuard) confirmEmptyConfig(
+	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
+) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmed || stream == w.xdsStreamNumber {
+	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmed ||
+		stream == w.xdsStreamNumber {
 		return false
 	}
 	removed, empty := detectEmptyConfig(activeConfig, nextConfig)

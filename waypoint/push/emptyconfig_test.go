@@ -23,19 +23,24 @@ func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 	}{
 		"nothing": {noListener, func(*emptyConfigGuard) {}, false},
 		"the same stream says it": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1) }, false,
+			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1) },
+			false,
 		},
 		"another stream says it": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2) }, true,
+			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2) },
+			true,
 		},
 		"another stream, another type": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2) }, false,
+			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2) },
+			false,
 		},
 		"another stream has them": {
-			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, full, 2) }, false,
+			noListener, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeListener, full, full, 2) },
+			false,
 		},
 		"no clusters on another": {
-			noCluster, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noCluster, 2) }, true,
+			noCluster, func(w *emptyConfigGuard) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noCluster, 2) },
+			true,
 		},
 		"most of the time passes": {
 			noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay - time.Second) }, false,

@@ -26,7 +26,8 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
 	latest := u.latestConfig
 	u.mu.Unlock()
-	if latest != nil && u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.Active.Load(), latest, u.XDS.Status().Streams) {
+	if latest != nil &&
+		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.Active.Load(), latest, u.XDS.Status().Streams) {
 		u.wakeup.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {

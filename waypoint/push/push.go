@@ -134,7 +134,8 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		for _, name := range up.Removed {
 			delete(set, name)
 		}
-		u.pendingChanges[up.TypeURL] = append(slices.AppendSeq(u.pendingChanges[up.TypeURL], maps.Keys(good)), up.Removed...)
+		u.pendingChanges[up.TypeURL] = append(slices.AppendSeq(u.pendingChanges[up.TypeURL], maps.Keys(good)),
+			up.Removed...)
 	}
 	// Endpoints arrive in many responses, so Run compiles them in batches.
 	if up.TypeURL != xdsclient.TypeEndpoint {

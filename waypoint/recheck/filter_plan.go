@@ -114,5 +114,7 @@ func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Re
 }
 
 func (p *FilterPlan) hasPolicy(key FilterConfigKey, position int) bool {
-	return slices.ContainsFunc(p.policies, func(q rbacPolicy) bool { return q.key == key && q.precedingStages == position })
+	return slices.ContainsFunc(p.policies, func(q rbacPolicy) bool {
+		return q.key == key && q.precedingStages == position
+	})
 }

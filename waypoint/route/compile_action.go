@@ -220,7 +220,8 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
 		if _, duplicate := f.Upgrades[token]; duplicate {
-			return fmt.Errorf("%s: duplicate upgrade_type %q", repeatedFieldPath("upgrade_configs", i), u.GetUpgradeType())
+			return fmt.Errorf("%s: duplicate upgrade_type %q", repeatedFieldPath("upgrade_configs", i),
+				u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}

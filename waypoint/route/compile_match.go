@@ -64,7 +64,8 @@ func compileConditions[M, C any](
 			out = append(out, one)
 		} else {
 			fatal = errors.Join(fatal,
-				wrapFieldError(repeatedFieldPath(field, i), c.failRouteIfUnsupported(path+"."+repeatedFieldPath(field, i), err)))
+				wrapFieldError(repeatedFieldPath(field, i),
+					c.failRouteIfUnsupported(path+"."+repeatedFieldPath(field, i), err)))
 		}
 	}
 	return out, fatal

@@ -48,7 +48,8 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		if h.GetTypedConfig().MessageIs(&previoushostsv3.PreviousHostsPredicate{}) {
 			r.SkipPreviousHosts = true
 		} else {
-			c.addIgnoredFieldNote(repeatedFieldPath(path+".retry_host_predicate", i), fmt.Sprintf("%q is not supported", h.GetName()))
+			c.addIgnoredFieldNote(repeatedFieldPath(path+".retry_host_predicate", i),
+				fmt.Sprintf("%q is not supported", h.GetName()))
 		}
 	}
 	if rp := p.GetRetryPriority(); rp != nil {
@@ -125,7 +126,8 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.compileRegexRewrite(repeatedFieldPath(path+".hash_policy", i)+".header.regex_rewrite",
+			if h.HeaderRewrite, err = c.compileRegexRewrite(repeatedFieldPath(path+".hash_policy", i)+
+				".header.regex_rewrite",
 				s.Header.GetRegexRewrite()); err != nil {
 				return nil, wrapFieldError(repeatedFieldPath("hash_policy", i)+".header.regex_rewrite", err)
 			}

@@ -148,13 +148,15 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
 		headers, err := compileList("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
+			m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
 		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
-		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
+			m.GetExpectMatch(),
 			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
 		return c.compileAddressMatchAction(path+".remote_address_match", a.RemoteAddressMatch)
@@ -162,7 +164,9 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 	return nil, wrapFieldError("extension", errUnsupported)
 }
 
-func newMetadataAction(key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool) rateLimitAction {
+func newMetadataAction(
+	key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool,
+) rateLimitAction {
 	find := newMetadataLookup(at, fromRoute)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		v := cmp.Or(find(x).GetStringValue(), defaultValue)

@@ -151,7 +151,8 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 			t.Parallel()
 			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &deadNodeDialer{}}, silent)
 			c := m.Get("service")
-			for end := time.Now().Add(20 * time.Second); !c.Hosts()[0].IsAvoidedByLB(); time.Sleep(5 * time.Millisecond) {
+			for end := time.Now().Add(
+				20 * time.Second); !c.Hosts()[0].IsAvoidedByLB(); time.Sleep(5 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("calls still go to it")
 				}

@@ -35,7 +35,8 @@ type Stream struct {
 // response headers. The call is canceled when ctx is done. trace is as for
 // [Service.Call].
 func (s *Service) Open(
-	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message, trace func(*message.Head),
+	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message,
+	trace func(*message.Head),
 ) (*Stream, error) {
 	c, err := s.resolveCluster(clusters)
 	if err != nil {

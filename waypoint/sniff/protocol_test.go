@@ -98,7 +98,8 @@ func FuzzProtocol(f *testing.F) {
 				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, readSize, p)
 			}
 		}
-		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLineBytes))); err == nil &&
+		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in),
+			maxFirstLineBytes))); err == nil &&
 			isMethod(r.Method) &&
 			(whole == compiled.UnknownProtocol ||
 				whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {

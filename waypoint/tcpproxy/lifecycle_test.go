@@ -399,7 +399,8 @@ func TestSessionRecordAndReports(t *testing.T) {
 func TestFailuresAreLogged(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
-		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 || m.records[0].Service != nil {
+		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
+			m.records[0].Service != nil {
 			m.t.Errorf("%v of %+v", m.env.FailureLog.CountsByCause(), m.records[0])
 		}
 	})

@@ -52,7 +52,8 @@ func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, r
 		return recheck.Result{Action: recheck.Deny, Denial: &reasonUnreadableHello}, nil
 	}
 	if chain != s.checkedChain {
-		s.checkedChain, s.recheckResult = chain, recheck.Connection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
+		s.checkedChain, s.recheckResult = chain,
+			recheck.Connection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.recheckResult, &reasonDrainTimeExpired
 }

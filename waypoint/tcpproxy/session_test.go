@@ -83,7 +83,9 @@ func (w *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
 }
 func (w *echoServerFixture) Interval() time.Duration                       { return 25 * time.Second }
 func (w *echoServerFixture) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
-func (w *echoServerFixture) Log(r *telemetry.Record)                       { w.lastRecord, w.logCount = *r, w.logCount+1 }
+func (w *echoServerFixture) Log(r *telemetry.Record) {
+	w.lastRecord, w.logCount = *r, w.logCount+1
+}
 
 // newTestCluster returns a cluster with the given endpoints that allows one
 // connection.

@@ -28,7 +28,8 @@ func (p *listenerPort) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
 		ShouldShed:       p.shouldShed,
-		OnHandshakeError: p.server.OnHandshakeError, OnTunnelsParked: p.server.GC.RecordParkedTunnels, Limit: &p.server.ConnLimit,
+		OnHandshakeError: p.server.OnHandshakeError, OnTunnelsParked: p.server.GC.RecordParkedTunnels,
+		Limit:        &p.server.ConnLimit,
 		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
 }

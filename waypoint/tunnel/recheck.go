@@ -107,7 +107,8 @@ func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 	}
 	network := recheck.Connection(c.admission.NetworkPlan, v.connectChain.NetworkPlan, c.admission.Conn)
 	if c.hasNetworkFilters(v) {
-		network = network.MoreSevere(recheck.Connection(c.networkFilterPlan, v.destinationChain.NetworkPlan, &c.connInfo))
+		network = network.MoreSevere(recheck.Connection(c.networkFilterPlan,
+			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
 	request := c.admission.Recheck(v.connectChain.HTTP)
 	v.recheckResult = network.MoreSevere(request)
@@ -121,7 +122,8 @@ func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 // hasNetworkFilters reports whether the tunnel is responsible for the network
 // filters of v.chain. A TCP session rechecks them itself.
 func (c *tunneledConn) hasNetworkFilters(v *tunnelConfigView) bool {
-	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil && v.destinationChain.ConfigErr == nil
+	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
+		v.destinationChain.ConfigErr == nil
 }
 
 // readmit runs changed network filters for a new request in an open tunnel, and
@@ -166,7 +168,9 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 
 // admitOnCopy runs the network filters of chain on a copy of conn, unless they
 // have the same guards as the plan that conn has passed.
-func runFiltersOnConnCopy(conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
+func runFiltersOnConnCopy(
+	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
+) (_ *filter.Conn, allowed bool) {
 	if recheck.SameStages(passed, chain.NetworkPlan) {
 		return conn, true
 	}

@@ -354,7 +354,9 @@ func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionM
 			return
 		}
 	}
-	c.httpConn = exchange.Connection{Conn: t, Info: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2, H2Options: &s.H2}
+	c.httpConn = exchange.Connection{
+		Conn: t, Info: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2, H2Options: &s.H2,
+	}
 	err := s.Exchange.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
 		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.Local.String(), "remote",

@@ -83,7 +83,8 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 				p.DecompileProblem = "the RBAC configuration does not name its extension provider"
 			}
 			if bad {
-				p.DecompileProblem = "its extension provider is missing or invalid, so istiod generated a DENY rule instead"
+				p.DecompileProblem = "its extension provider is missing or invalid, so istiod generated a DENY " +
+					"rule instead"
 			}
 		} else if shadow {
 			p.Annotations = map[string]string{istio.DryRun: "true"}

@@ -114,8 +114,9 @@ func parsePermission(p *rbacv3.Permission) (andOperand, bool, error) {
 			path := metadataPath(m)
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
-				matcherValues = append(matcherValues, singleKeyValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
-					ok && len(path) == 1 && !m.GetInvert()))
+				matcherValues = append(matcherValues,
+					singleKeyValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+						ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
 		}

@@ -92,8 +92,9 @@ func ConditionConstraints(fieldPath string, when []*securityv1beta1.Condition) [
 		d := AttributeForConditionKey(c.GetKey())
 		out = append(out, Constraint{
 			Name: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
-			NotValues: c.GetNotValues(),
-			FieldPath: fmt.Sprintf("%s.when[%d].values", fieldPath, i), NotFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
+			NotValues:    c.GetNotValues(),
+			FieldPath:    fmt.Sprintf("%s.when[%d].values", fieldPath, i),
+			NotFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
 		})
 	}
 	return out
@@ -103,8 +104,9 @@ func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []negatabl
 	var out []Constraint
 	for _, p := range pairs {
 		t := Constraint{
-			Name: p.name, Attribute: RequestAttribute{Kind: p.kind}, FieldPath: fieldPath + "." + p.name, NotFieldPath: fieldPath + "." + p.negatedName,
-			Values: stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
+			Name: p.name, Attribute: RequestAttribute{Kind: p.kind}, FieldPath: fieldPath + "." + p.name,
+			NotFieldPath: fieldPath + "." + p.negatedName,
+			Values:       stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
 		}
 		t.HTTPOnly = t.Attribute.IsHTTPOnly()
 		if len(t.Values)+len(t.NotValues) > 0 {

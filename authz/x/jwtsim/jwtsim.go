@@ -216,10 +216,11 @@ func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 		for j, r := range a.Spec.GetJwtRules() {
 			out = append(out, Rule{
 				DisplayName: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
-				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(), SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
-				CopiesClaimToHeader: len(r.GetOutputClaimToHeaders()) > 0,
-				TokenRequired:       r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
-				tokenLocations:      tokenLocationsOf(r),
+				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(),
+				SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
+				CopiesClaimToHeader:  len(r.GetOutputClaimToHeaders()) > 0,
+				TokenRequired:        r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
+				tokenLocations:       tokenLocationsOf(r),
 			})
 		}
 	}

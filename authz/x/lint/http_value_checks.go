@@ -35,23 +35,27 @@ func (l *linter) checkPath(x policyFieldValue) {
 				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
 					"exactly the same paths: {*} matches any single segment")
 		} else {
-			x.reportFinding(l, "path-regex", text, "use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
-				"/api/{**})")
+			x.reportFinding(l, "path-regex", text,
+				"use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
+					"/api/{**})")
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
 		x.reportWithReplacement(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-				"number of segments), %s", v, x.describeNeverMatchEffect()), pathVariablePattern.ReplaceAllString(v, "/{*}"))
+				"number of segments), %s", v, x.describeNeverMatchEffect()),
+			pathVariablePattern.ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
-		x.reportFinding(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeNeverMatchEffect()),
+		x.reportFinding(l, "path-form",
+			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeNeverMatchEffect()),
 			"move the host to hosts, and "+
 				"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
 		x.reportFinding(l, "path-form",
-			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v,
+				x.describeNeverMatchEffect()),
 			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
 				v[:strings.IndexByte(v, '?')]))
 		return
@@ -71,9 +75,10 @@ func (l *linter) checkPath(x policyFieldValue) {
 	}
 	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
-		x.reportFinding(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
-			"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
-			"paths below it, use %s and %s/*", base, base, base))
+		x.reportFinding(l, "path-prefix",
+			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
+				"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
+				"paths below it, use %s and %s/*", base, base, base))
 	}
 }
 
@@ -147,9 +152,10 @@ func (l *linter) checkHost(x policyFieldValue) {
 	v := x.value
 	switch {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
-		x.reportFinding(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
-			x.describeNeverMatchEffect()), "keep only the host here, and "+
-			"move the path to paths")
+		x.reportFinding(l, "host-form",
+			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
+				x.describeNeverMatchEffect()), "keep only the host here, and "+
+				"move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
 		x.reportWithReplacement(l, "wide-host",
@@ -167,9 +173,10 @@ func (l *linter) checkConstraint(p *lintedPolicy, t dnf.Constraint) {
 		l.checkPathBypass(p, t)
 	case dnf.Header:
 		if p.isDeny() && len(t.Values) > 0 {
-			l.reportFinding(p, "header-bypass", t.FieldPath, fmt.Sprintf("the client controls the header %s and can bypass the "+
-				"rule by omitting the header or by sending several values, such as %q",
-				t.Attribute.Name, t.Values[0]+",x"),
+			l.reportFinding(p, "header-bypass", t.FieldPath,
+				fmt.Sprintf("the client controls the header %s and can bypass the "+
+					"rule by omitting the header or by sending several values, such as %q",
+					t.Attribute.Name, t.Values[0]+",x"),
 				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
 		}
 	}
@@ -374,7 +381,8 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
 		l.reportFinding(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
 			"use to.operation."+fields[lower])
 	case !headerNamePattern.MatchString(header):
-		l.reportFinding(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.describeNeverMatchEffect()),
+		l.reportFinding(p, "header-name", at,
+			fmt.Sprintf("%q is not a valid header name, %s", header, p.describeNeverMatchEffect()),
 			"use only the name, as in "+
 				"request.headers[x-name]")
 	}

@@ -121,7 +121,8 @@ func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication)
 	for text := range strings.SplitSeq(err.Error(), "\n") {
 		text = strings.TrimPrefix(text, "RequestAuthentication "+ra.Namespace+"/"+ra.Name+": ")
 		field, _, _ := strings.Cut(text, ": ")
-		l.reportAuthenticationFinding(ra, "invalid", "spec."+field, text, "istiod rejects this resource; correct the field")
+		l.reportAuthenticationFinding(ra, "invalid", "spec."+field, text,
+			"istiod rejects this resource; correct the field")
 	}
 	return true
 }

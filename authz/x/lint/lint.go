@@ -80,7 +80,8 @@ func (f Finding) String() string {
 		at += " " + f.FieldPath
 	}
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
-		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID, EscapeControlChars(f.Message),
+		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID,
+		EscapeControlChars(f.Message),
 		EscapeControlChars(f.Remedy()))
 }
 
@@ -148,8 +149,9 @@ func (l *linter) reportSkippedInput() {
 			continue
 		}
 		f := Finding{
-			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + k.File, Location: k.Location(), Message: "the file " + k.Reason,
-			Hint: "to skip the file, pass it to --exclude",
+			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + k.File, Location: k.Location(),
+			Message: "the file " + k.Reason,
+			Hint:    "to skip the file, pass it to --exclude",
 		}
 		if k.Impact == manifest.ImpactPolicy {
 			f.Severity = Error

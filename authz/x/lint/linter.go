@@ -59,7 +59,8 @@ type lintedPolicy struct {
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
-		manifests: set, separateExamples: o.SeparateExamples, severityByRule: map[string]Severity{}, pathOptions: pathnorm.Base,
+		manifests: set, separateExamples: o.SeparateExamples, severityByRule: map[string]Severity{},
+		pathOptions:             pathnorm.Base,
 		reportedRulePolicyPairs: map[string]bool{}, requestSampleCache: map[string]*requestSample{},
 		policyGroups: map[policyGroupKey]*policyGroup{},
 	}
@@ -115,7 +116,8 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
 	l.reportedRulePolicyPairs[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
-		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field, Message: text, Hint: hint,
+		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
+		Message: text, Hint: hint,
 	})
 	return true
 }

@@ -60,7 +60,8 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 				// together with it.
 				continue
 			}
-			unnamed := l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name) || l.manifests.HasObjectWithoutNamespace("Workload", "")
+			unnamed := l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name) ||
+				l.manifests.HasObjectWithoutNamespace("Workload", "")
 			switch {
 			case !l.manifests.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
@@ -152,7 +153,8 @@ func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
 		}
 	}
 	// Without HTTP attributes, ztunnel and sidecars enforce the policies alike.
-	usesWaypoints := slices.ContainsFunc(l.manifests.Mesh.Gateways, func(g istio.Gateway) bool { return g.IsWaypoint() })
+	usesWaypoints := slices.ContainsFunc(l.manifests.Mesh.Gateways,
+		func(g istio.Gateway) bool { return g.IsWaypoint() })
 	usesSidecars := slices.ContainsFunc(l.manifests.Mesh.Workloads, func(w istio.Workload) bool {
 		return w.Mode == istio.HasSidecar && !w.Gateway
 	})
@@ -162,8 +164,9 @@ func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
 	if more := len(unplaced) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	l.reportFinding(unplaced[0], "not-at-waypoint", "spec", "waypoints ignore policies without targetRefs, and the input "+
-		"does not show which proxies enforce "+strings.Join(names, ", ")+http,
+	l.reportFinding(unplaced[0], "not-at-waypoint", "spec",
+		"waypoints ignore policies without targetRefs, and the input "+
+			"does not show which proxies enforce "+strings.Join(names, ", ")+http,
 		"to enforce a policy at a waypoint, target the Service or Gateway in targetRefs; for a more precise check, "+
 			"add the Namespaces, Services, Gateways and workloads to the input")
 }
@@ -183,10 +186,11 @@ func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
 	}
 	for i := range p.alternatives {
 		if !slices.ContainsFunc(p.alternatives[i].Constraints, func(t dnf.Constraint) bool {
-			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 && allMatch(t.Values, func(v string) bool {
-				i := strings.Index(v, "/ns/")
-				return i >= 0 && l.gatewayServiceAccounts[v[i:]]
-			})
+			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 &&
+				allMatch(t.Values, func(v string) bool {
+					i := strings.Index(v, "/ns/")
+					return i >= 0 && l.gatewayServiceAccounts[v[i:]]
+				})
 		}) {
 			return false
 		}
@@ -224,8 +228,9 @@ func (l *linter) checkTargetRefs(p *lintedPolicy, existing map[string][]string) 
 				"target a Service, "+
 					"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
 		case o.Group != group && (o.Kind != "Service" || o.Group != "core"):
-			l.reportFinding(p, "target-kind", field+".group", fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
-				"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
+			l.reportFinding(p, "target-kind", field+".group",
+				fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
+					"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
 		default:
 			l.checkTargetExists(p, o, field, existing[o.Kind])
 		}
@@ -407,13 +412,16 @@ func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
 		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated",
 			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
 		if p.isAllow() {
-			l.reportFinding(p, "l7-on-tcp-port", field, on+"; on that port the rule allows nothing, and connections are "+
-				"denied unless another policy allows them", "if the port serves HTTP, "+
-				"declare it (appProtocol: http); otherwise allow the port in a separate rule without HTTP attributes")
+			l.reportFinding(p, "l7-on-tcp-port", field,
+				on+"; on that port the rule allows nothing, and connections are "+
+					"denied unless another policy allows them", "if the port serves HTTP, "+
+					"declare it (appProtocol: http); otherwise allow the port in a separate rule without "+
+					"HTTP attributes")
 		} else {
-			l.reportFinding(p, "l7-on-tcp-port", field, fmt.Sprintf("%s; on that port the rule is enforced without this "+
-				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
-				"connections than intended"}[p.isDeny() && len(a.Constraints) == 1]),
+			l.reportFinding(p, "l7-on-tcp-port", field,
+				fmt.Sprintf("%s; on that port the rule is enforced without this "+
+					"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
+					"connections than intended"}[p.isDeny() && len(a.Constraints) == 1]),
 				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 		}
@@ -457,23 +465,26 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 			if len(t.Values) == 0 {
 				effect = "the exception never applies"
 			}
-			l.reportFinding(p, "ip-at-waypoint", field, fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
-				"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
-				"%s; gowaypoint uses the client pod's IP", t.Name, effect),
+			l.reportFinding(p, "ip-at-waypoint", field,
+				fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
+					"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
+					"%s; gowaypoint uses the client pod's IP", t.Name, effect),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
 			if source := field[:strings.LastIndexByte(field, '.')+
 				1]; slices.ContainsFunc(l.policyConstraints(p), func(o dnf.Constraint) bool {
-				return len(o.Values) > 0 && (o.FieldPath == source+"principals" || o.FieldPath == source+"serviceAccounts")
+				return len(o.Values) > 0 &&
+					(o.FieldPath == source+"principals" || o.FieldPath == source+"serviceAccounts")
 			}) {
 				// The rule trusts X-Forwarded-For only from the listed
 				// identities.
 				continue
 			}
-			l.reportFinding(p, "forwarded-address", field, fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
-				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
-				t.Name),
+			l.reportFinding(p, "forwarded-address", field,
+				fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
+					"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
+					t.Name),
 				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
 					"in GOWAYPOINT_TRUSTED_GATEWAYS")
 		}
@@ -523,8 +534,9 @@ func (l *linter) checkCustomAction(p *lintedPolicy) {
 			if len(t.Values) == 0 {
 				field = t.NotFieldPath
 			}
-			l.reportFinding(p, "custom-field", field, fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
-				"rules are evaluated before the client is authenticated", t.Name),
+			l.reportFinding(p, "custom-field", field,
+				fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
+					"rules are evaluated before the client is authenticated", t.Name),
 				"match on the operation, IP address or a header, and let the provider check the identity")
 		}
 	}
@@ -556,10 +568,11 @@ func (l *linter) checkProviderConflicts() {
 				return o.Spec.GetProvider().GetName() != mine && (p.isWithinScopeOf(o) || o.isWithinScopeOf(p))
 			})
 			if i >= 0 {
-				l.reportFinding(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s uses provider %q for the same "+
-					"target, but this policy uses %q; unless istiod is configured to allow multiple providers, "+
-					"requests that match either policy are denied", all[i].name(),
-					all[i].Spec.GetProvider().GetName(), mine),
+				l.reportFinding(p, "custom-providers", "spec.provider.name",
+					fmt.Sprintf("%s uses provider %q for the same "+
+						"target, but this policy uses %q; unless istiod is configured to allow multiple providers, "+
+						"requests that match either policy are denied", all[i].name(),
+						all[i].Spec.GetProvider().GetName(), mine),
 					"use one provider per target, or set PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS on istiod")
 			}
 		}

@@ -90,9 +90,10 @@ func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
 			}) {
 				effect = "denies every connection that matches its other conditions"
 			}
-			l.reportFinding(p, "l7-on-tcp-port", field, fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
-				"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
-				t.Name, effect),
+			l.reportFinding(p, "l7-on-tcp-port", field,
+				fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
+					"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
+					t.Name, effect),
 				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 			return
@@ -129,7 +130,8 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 					number = port.Number
 				}
 				text := strconv.Itoa(int(number))
-				if !port.HTTP && l.manifests.SidecarBypassAnnotation(w, number) == "" && !slices.Contains(ports[name], text) {
+				if !port.HTTP && l.manifests.SidecarBypassAnnotation(w, number) == "" &&
+					!slices.Contains(ports[name], text) {
 					ports[name] = append(ports[name], text)
 				}
 			}

@@ -61,7 +61,9 @@ func (pr ruleRelationProver) isConstraintImplied(t *dnf.Constraint, a, b *dnf.Ru
 	})
 }
 
-func (pr ruleRelationProver) anyConstraintSatisfies(b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool) bool {
+func (pr ruleRelationProver) anyConstraintSatisfies(
+	b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
+) bool {
 	for i := range b.Constraints {
 		if o := &b.Constraints[i]; o.Attribute == d && f(o) {
 			return true
@@ -98,7 +100,8 @@ func (pr ruleRelationProver) anyValueCovers(
 		return anyMatch(t.Values, func(mine string) bool { return mine == "*" })
 	case "namespaces":
 		return anyMatch(t.Values, func(mine string) bool {
-			return canonicalFieldName(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") &&
+			return canonicalFieldName(o) == "principals" && !strings.HasPrefix(v, "*") &&
+				!strings.Contains(mine, "*") &&
 				strings.Contains(strings.TrimSuffix(v, "*"), "/ns/"+mine+"/") ||
 				canonicalFieldName(o) == "serviceAccounts" && mine == serviceAccountNamespace(v, b)
 		})
@@ -128,7 +131,9 @@ func (pr ruleRelationProver) avoidsNegatedValue(
 
 // countMatches returns the number of requests that satisfy t, which is a
 // constraint of a. It returns -1 if t does not compile.
-func (pr ruleRelationProver) countMatchingRequests(t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request) int {
+func (pr ruleRelationProver) countMatchingRequests(
+	t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request,
+) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
 	if !known {

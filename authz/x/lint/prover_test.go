@@ -160,14 +160,17 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		NotRequestPrincipals: pick(sampleFieldValues["requestPrincipals"], 8),
 		TrustDomains:         pick(sampleFieldValues["trustDomains"], 8),
 		NotTrustDomains:      pick(sampleFieldValues["trustDomains"], 8),
-		IpBlocks:             pick(sampleFieldValues["ipBlocks"], 6), NotIpBlocks: pick(sampleFieldValues["ipBlocks"], 8),
+		IpBlocks:             pick(sampleFieldValues["ipBlocks"], 6),
+		NotIpBlocks:          pick(sampleFieldValues["ipBlocks"], 8),
 	}
 	if r.IntN(3) == 0 {
 		s.ServiceAccounts, s.NotServiceAccounts = pick(sampleFieldValues["serviceAccounts"], 2),
 			pick(sampleFieldValues["serviceAccounts"], 4)
 	} else {
-		s.Principals, s.NotPrincipals = pick(sampleFieldValues["principals"], 3), pick(sampleFieldValues["principals"], 5)
-		s.Namespaces, s.NotNamespaces = pick(sampleFieldValues["namespaces"], 3), pick(sampleFieldValues["namespaces"], 5)
+		s.Principals, s.NotPrincipals = pick(sampleFieldValues["principals"], 3),
+			pick(sampleFieldValues["principals"], 5)
+		s.Namespaces, s.NotNamespaces = pick(sampleFieldValues["namespaces"], 3),
+			pick(sampleFieldValues["namespaces"], 5)
 	}
 	if len(dnf.SourceConstraints("", s)) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}

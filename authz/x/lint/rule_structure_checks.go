@@ -37,13 +37,15 @@ func (l *linter) checkRuleStructure() {
 func (l *linter) checkAction(p *lintedPolicy) {
 	switch {
 	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
-		l.reportFinding(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only flags matching "+
-			"requests for auditing, which has no effect unless an access log filter selects flagged requests",
+		l.reportFinding(p, "audit-alone", "spec.action",
+			"AUDIT does not allow or deny requests; it only flags matching "+
+				"requests for auditing, which has no effect unless an access log filter selects flagged requests",
 			"to try out a policy, use the istio.io/dry-run annotation")
 	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.nameImpliesDeny() && !p.HasField("spec.action"):
-		l.reportFinding(p, "name-says-deny", "spec", "the name suggests a DENY policy, but action is not set and defaults "+
-			"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
-			"the policy")
+		l.reportFinding(p, "name-says-deny", "spec",
+			"the name suggests a DENY policy, but action is not set and defaults "+
+				"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
+				"the policy")
 	}
 }
 
@@ -183,7 +185,9 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 			// counts as a positive condition.
 			continue
 		}
-		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !p.hasRulesForExcludedValues(&t) }) {
+		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
+			return !p.hasRulesForExcludedValues(&t)
+		}) {
 			continue
 		}
 		var names []string
@@ -283,11 +287,15 @@ func (pr ruleRelationProver) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Ru
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
 			if r := pr.requestsForExactValue(t, v); r != nil {
-				return pr.countMatchingRequests(dnf.Constraint{Name: o.Name, Attribute: o.Attribute, Values: []string{w}},
+				return pr.countMatchingRequests(dnf.Constraint{
+					Name: o.Name, Attribute: o.Attribute, Values: []string{w},
+				},
 					a, r) == 0
 			}
 			if r := pr.requestsForExactValue(o, w); r != nil {
-				return pr.countMatchingRequests(dnf.Constraint{Name: t.Name, Attribute: t.Attribute, Values: []string{v}},
+				return pr.countMatchingRequests(dnf.Constraint{
+					Name: t.Name, Attribute: t.Attribute, Values: []string{v},
+				},
 					a, r) == 0
 			}
 			return sameValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
@@ -359,9 +367,10 @@ func (l *linter) checkAdditiveAllows() {
 					continue
 				}
 				reportCount++
-				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
-					"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
-					p.describePartialRule(theirs)),
+				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]",
+					fmt.Sprintf("a request only has to match one "+
+						"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
+						p.describePartialRule(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}

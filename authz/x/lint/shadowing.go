@@ -105,8 +105,9 @@ func (l *linter) checkShadowedRule(pr ruleRelationProver, index, rule int, mine 
 				"cluster")
 		return true
 	}
-	reported := l.reportFinding(p, "shadowed-rule", at, text, "narrow "+by+" if it matches more than intended; otherwise "+
-		"remove this rule")
+	reported := l.reportFinding(p, "shadowed-rule", at, text,
+		"narrow "+by+" if it matches more than intended; otherwise "+
+			"remove this rule")
 	// Offer removal only if the covering rule is in the same policy. Otherwise,
 	// deleting the other policy later would lock clients out.
 	if !others {
@@ -127,7 +128,9 @@ func (l *linter) inSeparateExamples(p, o *lintedPolicy) bool {
 
 // checkDenyCoversAllow reports an ALLOW rule if each of its alternatives is
 // covered by a DENY rule, and returns whether that is the case.
-func (l *linter) checkDenyCoversAllow(pr ruleRelationProver, p *lintedPolicy, rule int, mine []*dnf.RuleAlternative) bool {
+func (l *linter) checkDenyCoversAllow(
+	pr ruleRelationProver, p *lintedPolicy, rule int, mine []*dnf.RuleAlternative,
+) bool {
 	if !p.isAllow() {
 		return false
 	}
@@ -209,7 +212,9 @@ type ruleMatcher struct {
 // checkPossiblyShadowed reports a rule of p if every generated request that
 // matches it also matches another rule. Rules for which redundant returns true
 // are ignored.
-func (l *linter) checkPossiblyShadowed(pr ruleRelationProver, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool) {
+func (l *linter) checkPossiblyShadowed(
+	pr ruleRelationProver, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+) {
 	if l.severityByRule["perhaps-shadowed"] == "" {
 		return
 	}
@@ -230,9 +235,10 @@ func (l *linter) checkPossiblyShadowed(pr ruleRelationProver, p *lintedPolicy, r
 		return
 	}
 	if matters, matched := c.findExclusiveMatch(p, rule, isRedundant); !matters && matched > 0 {
-		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("the rule may be redundant: "+
-			"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
-			"did not try may still need the rule", matched),
+		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
+			fmt.Sprintf("the rule may be redundant: "+
+				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
+				"did not try may still need the rule", matched),
 			"check whether the rule is needed: run \"waypoint authz diff\" on the policies with and without it")
 	}
 }
@@ -357,7 +363,8 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSamp
 	// The entry stays nil if the policies do not compile, which is reported
 	// elsewhere.
 	l.requestSampleCache[key] = nil
-	found, err := witness.Generate(same, witness.Options{Target: l.compileTarget(), PathOptions: l.pathOptions, Limit: limit})
+	found, err := witness.Generate(same,
+		witness.Options{Target: l.compileTarget(), PathOptions: l.pathOptions, Limit: limit})
 	if err != nil {
 		return nil
 	}

@@ -76,7 +76,8 @@ func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool
 // reportWithReplacement reports x and proposes replacing it with values.
 func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.fieldPath, values}
-	l.proposeEdit(x.reportFinding(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
+	l.proposeEdit(x.reportFinding(l, rule, text,
+		"did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
 		x.policy, x.fieldPath, values...)
 }
 
@@ -162,12 +163,14 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	_, address := parseCIDR(v)
 	switch {
 	case address:
-		x.reportFinding(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeNeverMatchEffect()),
+		x.reportFinding(l, "principal-form",
+			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeNeverMatchEffect()),
 			"move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
 		x.reportWithReplacement(l, "principal-form",
-			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v,
+				x.describeNeverMatchEffect()),
 			strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
@@ -184,12 +187,14 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	}
 	if strings.HasPrefix(v, "*") {
 		if !strings.HasPrefix(v, "*/") {
-			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q also matches other service accounts with the same suffix, "+
-				"such as %s", v, "x"+v[1:]),
+			x.reportFinding(l, "wide-principal",
+				fmt.Sprintf("%q also matches other service accounts with the same suffix, "+
+					"such as %s", v, "x"+v[1:]),
 				"use the full principal, or at least a full segment: */sa/<service account>")
 		} else if strings.HasPrefix(v, "*/sa/") {
-			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q matches a service account with this name in any namespace, "+
-				"so anyone who can create a namespace can obtain a matching identity", v),
+			x.reportFinding(l, "wide-principal",
+				fmt.Sprintf("%q matches a service account with this name in any namespace, "+
+					"so anyone who can create a namespace can obtain a matching identity", v),
 				"include the namespace: cluster.local/ns/<namespace>"+v[1:])
 		}
 		return
@@ -197,9 +202,11 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	if strings.HasSuffix(v, "*") {
 		switch {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
-			x.reportWithReplacement(l, "principal-form", never, l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
+			x.reportWithReplacement(l, "principal-form", never,
+				l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
-			x.reportFinding(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v),
+			x.reportFinding(l, "wide-principal",
+				fmt.Sprintf("%q also matches other namespaces with the same prefix", v),
 				"to match a single namespace, "+
 					"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
 		default:
@@ -232,7 +239,8 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
 	v := x.value
 	known := l.manifests.TrustDomains()
-	if l.manifests.MeshConfig.GetTrustDomain() == "" || slices.Contains(known, domain) || strings.Contains(domain, "*") {
+	if l.manifests.MeshConfig.GetTrustDomain() == "" || slices.Contains(known, domain) ||
+		strings.Contains(domain, "*") {
 		return
 	}
 	if domain == "cluster.local" {
@@ -266,8 +274,9 @@ func (l *linter) checkNamespace(x policyFieldValue) {
 			x.reportFinding(l, "name-form", text, "use only the namespace name")
 		}
 	case v != "*" && strings.Contains(v, "*"):
-		x.reportFinding(l, "wide-namespace", fmt.Sprintf("%q matches every namespace that fits the pattern, including ones "+
-			"created later", v),
+		x.reportFinding(l, "wide-namespace",
+			fmt.Sprintf("%q matches every namespace that fits the pattern, including ones "+
+				"created later", v),
 			"list the namespaces by name, unless only administrators can create namespaces")
 	}
 }
@@ -300,8 +309,9 @@ func (l *linter) checkRequestPrincipal(x policyFieldValue) {
 	if strings.HasPrefix(v, "*") || strings.HasSuffix(v, "*") {
 		return // any issuer or any subject
 	}
-	x.reportFinding(l, "request-principal-form", fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
-		"empty subject, %s", v, v, x.describeNeverMatchEffect()),
+	x.reportFinding(l, "request-principal-form",
+		fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
+			"empty subject, %s", v, v, x.describeNeverMatchEffect()),
 		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
@@ -320,11 +330,13 @@ func (l *linter) checkMethod(x policyFieldValue) {
 	switch {
 	case l.checkInnerWildcard(x), strings.Contains(v, "*") && !grpcMethodPattern.MatchString(v):
 	case grpcMethodPattern.MatchString(v):
-		x.reportFinding(l, "method-form", fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
-			"POST, %s", v, x.describeNeverMatchEffect()),
+		x.reportFinding(l, "method-form",
+			fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
+				"POST, %s", v, x.describeNeverMatchEffect()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
-		x.reportFinding(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.describeNeverMatchEffect()),
+		x.reportFinding(l, "method-form",
+			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeNeverMatchEffect()),
 			"list each method as a "+
 				"separate value")
 	case v != upper:
@@ -385,7 +397,8 @@ func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values [
 	}
 	if (all4 >= 0) != (all6 >= 0) {
 		other := map[bool]string{true: "::/0", false: "0.0.0.0/0"}[all4 >= 0]
-		l.reportFinding(p, "all-addresses", fmt.Sprintf("%s[%d]", field, max(all4, all6)), "this range covers only one IP "+
-			"family (IPv4 or IPv6)", "add "+other+" to match every address")
+		l.reportFinding(p, "all-addresses", fmt.Sprintf("%s[%d]", field, max(all4, all6)),
+			"this range covers only one IP "+
+				"family (IPv4 or IPv6)", "add "+other+" to match every address")
 	}
 }

@@ -15,7 +15,8 @@ import (
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
-		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace, meshDetails: s.meshDetails,
+		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace,
+		meshDetails: s.meshDetails,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)

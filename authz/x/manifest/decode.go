@@ -20,7 +20,8 @@ type objectDecoder struct {
 // errorAt records an error at the line of the field with the given path.
 func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
 	p.errs = append(p.errs, &Error{
-		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path, Problem: fmt.Sprintf(format, args...),
+		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path,
+		Problem: fmt.Sprintf(format, args...),
 	})
 }
 

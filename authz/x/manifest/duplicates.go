@@ -102,7 +102,8 @@ func meshLabels(all labels) labels {
 // Namespace is treated as missing from the input.
 func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
-	if o.firstDefinition == nil || maps.Equal(meshLabels(r.set.meshDetails.namespaceLabels[name]), meshLabels(o.Metadata.Labels)) {
+	if o.firstDefinition == nil ||
+		maps.Equal(meshLabels(r.set.meshDetails.namespaceLabels[name]), meshLabels(o.Metadata.Labels)) {
 		return true
 	}
 	if !r.set.meshDetails.conflictingNamespaces[name] {
@@ -182,8 +183,9 @@ func (r *manifestReader) resolveWorkloads() {
 			places[key] = w.location
 		case 1:
 			r.set.Conflicts = append(r.set.Conflicts,
-				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location, "its pods may match either " +
-					"definition"})
+				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
+					"its pods may match either " +
+						"definition"})
 		}
 		versions[key] = append(versions[key], len(m.Workloads))
 		m.Workloads = append(m.Workloads, w.Workload)

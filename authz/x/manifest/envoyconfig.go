@@ -116,9 +116,11 @@ const unnamedProvider = "(not named)"
 // listener, filter chain or filter, or a list of these.
 func isEnvoyConfig(n *documentNode) bool {
 	if n.kind == kindList {
-		return len(n.listItems) > 0 && (isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isFilter(n.listItems[0]))
+		return len(n.listItems) > 0 &&
+			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isFilter(n.listItems[0]))
 	}
-	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil || isListener(n) ||
+	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil ||
+		isListener(n) ||
 		isFilterChain(n) || isFilter(n)
 }
 
@@ -196,7 +198,9 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentPlace: at}
 	switch {
 	case n.kind == kindList && isFilter(n.listItems[0]):
-		e.readChain("", 0, &documentNode{line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, n}}})
+		e.readChain("", 0, &documentNode{
+			line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, n}},
+		})
 	case n.kind == kindList:
 		for i, l := range n.listItems {
 			if isFilterChain(l) {
@@ -210,7 +214,9 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 	case isFilter(n):
 		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject,
-			members: []objectMember{{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}}},
+			members: []objectMember{
+				{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}},
+			},
 		})
 	case n.memberValue("configs") != nil:
 		for _, c := range n.protoList("configs") {
@@ -266,7 +272,9 @@ func (e *envoyConfigReader) readListener(l *documentNode) {
 }
 
 func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
-	chain := FilterChain{ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)), Place: e.placeOf(c)}
+	chain := FilterChain{
+		ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)), Place: e.placeOf(c),
+	}
 	e.readFilters(&chain, c.protoList("filters"))
 	e.chains = append(e.chains, chain)
 }

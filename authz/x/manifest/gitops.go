@@ -67,7 +67,8 @@ func (w *inputFileWalker) followReferences(root string) {
 // resourcesOf returns the files, directories and URLs that the kustomization k
 // lists.
 func kustomizationResources(k *documentNode) []*documentNode {
-	return slices.Concat(k.memberValue("resources").elements(), k.memberValue("bases").elements(), k.memberValue("components").elements())
+	return slices.Concat(k.memberValue("resources").elements(), k.memberValue("bases").elements(),
+		k.memberValue("components").elements())
 }
 
 // followFlux adds the directories that the Flux Kustomizations in text apply.
@@ -78,7 +79,8 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		return
 	}
 	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
-		if d.stringField("kind") != "Kustomization" || !strings.HasPrefix(d.stringField("apiVersion"), fluxAPIGroupPrefix) {
+		if d.stringField("kind") != "Kustomization" ||
+			!strings.HasPrefix(d.stringField("apiVersion"), fluxAPIGroupPrefix) {
 			continue
 		}
 		spec := d.memberValue("spec")

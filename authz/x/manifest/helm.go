@@ -135,7 +135,8 @@ func installsIstiod(chart string) bool {
 // chartOf returns the chart of a Flux HelmRelease or an Argo CD Application.
 func chartNameOf(spec *documentNode) string {
 	source := spec.memberValue("source")
-	return cmp.Or(spec.memberValue("chart").memberValue("spec").stringField("chart"), spec.memberValue("chartRef").stringField("name"),
+	return cmp.Or(spec.memberValue("chart").memberValue("spec").stringField("chart"),
+		spec.memberValue("chartRef").stringField("name"),
 		source.stringField("chart"), source.stringField("path"))
 }
 

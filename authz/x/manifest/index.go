@@ -193,9 +193,10 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 			return one.Namespace == namespace && len(one.Selector) > 0
 		})
 	}
-	return slices.ContainsFunc(smallestLabelMatchList(s.index().servicesBySelector, namespace, labels), func(i int) bool {
-		return matchesSelector(labels, s.Mesh.Services[i].Selector)
-	})
+	return slices.ContainsFunc(smallestLabelMatchList(s.index().servicesBySelector, namespace, labels),
+		func(i int) bool {
+			return matchesSelector(labels, s.Mesh.Services[i].Selector)
+		})
 }
 
 // namespacedGatewayRefsSince is Istio 1.25, the first release in which a policy

@@ -58,7 +58,8 @@ func mayAffectDecisions(n *documentNode, first *Error) bool {
 	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
 		strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
-		kind == "" && (spec.memberValue("rules") != nil || spec.memberValue("jwtRules") != nil || spec.memberValue("action") != nil) ||
+		kind == "" && (spec.memberValue("rules") != nil || spec.memberValue("jwtRules") != nil ||
+			spec.memberValue("action") != nil) ||
 		first.FieldPath != "apiVersion" &&
 			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
@@ -109,7 +110,8 @@ func (r *manifestReader) resolveInvalidObjects() {
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
 		if len(r.set.Policies) > 0 {
-			r.recordOmittedInput(d.location, "document", "is an Envoy configuration; pass the file by itself to evaluate it")
+			r.recordOmittedInput(d.location, "document",
+				"is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {
 			r.readEnvoyConfig(d.location, d.documentNode)
 		}

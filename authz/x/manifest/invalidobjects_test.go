@@ -24,7 +24,8 @@ func TestSkippingRequiresRepositoryOption(t *testing.T) {
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if set, err := Load([]string{dir}, Options{SkipUnreadableInput: true}); err != nil || len(set.SkippedInputs) != 1 {
+		if set, err := Load([]string{dir}, Options{SkipUnreadableInput: true}); err != nil ||
+			len(set.SkippedInputs) != 1 {
 			t.Errorf("%s, in a repository: %v", name, err)
 		}
 	}

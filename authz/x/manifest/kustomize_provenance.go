@@ -24,7 +24,8 @@ type kustomizeSources struct {
 
 func loadKustomizeSources(dir string) *kustomizeSources {
 	w := &kustomizeSources{
-		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{}, visitedDirs: map[string]bool{},
+		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{},
+		visitedDirs: map[string]bool{},
 	}
 	w.addDir(dir)
 	return w
@@ -133,12 +134,14 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 		},
 		func(d *parsedDocument) bool { return sameValue(d.memberValue("spec"), o.Spec) },
 	} {
-		if some := slices.DeleteFunc(slices.Clone(all), func(d *parsedDocument) bool { return !like(d) }); len(some) > 0 {
+		if some := slices.DeleteFunc(slices.Clone(all),
+			func(d *parsedDocument) bool { return !like(d) }); len(some) > 0 {
 			all = some
 		}
 	}
 	return &kustomizeProvenance{
-		o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].kindAndName()]...), r.kustomizeSources.opaquePatches,
+		o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].kindAndName()]...),
+		r.kustomizeSources.opaquePatches,
 	}
 }
 
@@ -173,7 +176,9 @@ func sameValue(a, b *documentNode) bool {
 		return a == b
 	case a.kind == kindObject:
 		return len(a.members) == len(b.members) &&
-			!slices.ContainsFunc(a.members, func(m objectMember) bool { return !sameValue(m.value, b.memberValue(m.name)) })
+			!slices.ContainsFunc(a.members, func(m objectMember) bool {
+				return !sameValue(m.value, b.memberValue(m.name))
+			})
 	}
 	return a.scalarText == b.scalarText && slices.EqualFunc(a.listItems, b.listItems, sameValue)
 }

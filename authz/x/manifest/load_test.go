@@ -220,7 +220,8 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedInputCount != 6 ||
+	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 ||
+		set.OmittedInputCount != 6 ||
 		strings.Join(set.MatchedExcludes, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
 			len(set.Mesh.Workloads), set.Conflicts, set.OmittedInputCount, set.MatchedExcludes)

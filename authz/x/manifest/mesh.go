@@ -204,7 +204,8 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
-				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name}, p.memberValue("containerPort").scalarText
+				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name},
+					p.memberValue("containerPort").scalarText
 				if other, again := r.set.meshDetails.portMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
@@ -242,7 +243,8 @@ func (r *manifestReader) resolveWaypoints() {
 	m.RootNamespace = r.set.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.set.meshDetails.namespaceLabels) == 0 || len(r.set.meshDetails.services) == 0 || len(m.Gateways) == 0 ||
+	m.Partial = len(r.set.meshDetails.namespaceLabels) == 0 || len(r.set.meshDetails.services) == 0 ||
+		len(m.Gateways) == 0 ||
 		len(r.set.InvalidObjects) > 0
 	for name := range r.set.meshDetails.conflictingNamespaces {
 		delete(r.set.meshDetails.namespaceLabels, name)

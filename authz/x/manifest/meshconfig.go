@@ -55,7 +55,9 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 	}
 	inner := &objectDecoder{}
 	p := documentParser{lineOffset: first, onError: func(line int, problem string) {
-		o.errs = append(o.errs, &Error{SourceLocation: SourceLocation{Line: line}, FieldPath: "data.mesh", Problem: problem})
+		o.errs = append(o.errs, &Error{
+			SourceLocation: SourceLocation{Line: line}, FieldPath: "data.mesh", Problem: problem,
+		})
 	}}
 	n := p.parseYAML([]byte(mesh.scalarText))
 	if n == nil {
@@ -100,7 +102,8 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	p.decodeProto(path, n, config, true)
 	if r.set.MeshConfig != nil {
 		if !sameMeshConfig(r.set.MeshConfig, config) {
-			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation, msgPassOnlyAppliedManifests)
+			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
+				msgPassOnlyAppliedManifests)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return

@@ -43,7 +43,8 @@ func newKindHandlers() map[string]kindHandler {
 		"Namespace": {"", []string{"v1"}, true, nil, (*manifestReader).readNamespace, true},
 		"Service":   {"", []string{"v1"}, false, nil, (*manifestReader).readService, true},
 		"ServiceEntry": {
-			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil, (*manifestReader).readServiceEntry, true,
+			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil,
+			(*manifestReader).readServiceEntry, true,
 		},
 		"Gateway": {
 			"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readGateway, true,
@@ -56,7 +57,8 @@ func newKindHandlers() map[string]kindHandler {
 		"Job":         {"batch", []string{"v1"}, false, nil, pods, false},
 		"CronJob":     {"batch", []string{"v1"}, false, nil, pods, false},
 		"ConfigMap": {
-			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"}, (*manifestReader).readConfigMap, true,
+			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"},
+			(*manifestReader).readConfigMap, true,
 		},
 		"IstioOperator": {
 			"install.istio.io", []string{"v1alpha1"}, false, nil, (*manifestReader).readInstallConfig, true,
@@ -69,7 +71,8 @@ func newKindHandlers() map[string]kindHandler {
 			(*manifestReader).readInstallConfig, true,
 		},
 		"Application": {
-			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"}, (*manifestReader).readInstallConfig, true,
+			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"},
+			(*manifestReader).readInstallConfig, true,
 		},
 	}
 }
@@ -195,7 +198,8 @@ func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
 // placeholder.
 func (n *documentNode) isFreeOfPlaceholders() bool {
 	return n == nil ||
-		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") || !placeholderPattern.MatchString(n.scalarText)) &&
+		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
+			!placeholderPattern.MatchString(n.scalarText)) &&
 			!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) &&
 			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
 }

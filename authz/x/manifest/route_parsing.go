@@ -79,7 +79,8 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 			continue
 		}
 		route := RewriteRoute{
-			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")), newHost: rewrite.stringField("authority"),
+			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")),
+			newHost:  rewrite.stringField("authority"),
 			Gateways: gateways, matches: matches, competingMatches: competing,
 		}
 		route.Line = rewrite.line
@@ -159,7 +160,8 @@ func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
 
 func parseStringMatch(n *documentNode) stringMatch {
 	return stringMatch{
-		exact: n.stringField("exact"), prefix: n.stringField("prefix"), regex: compileAnchoredRegexp(n.stringField("regex")),
+		exact: n.stringField("exact"), prefix: n.stringField("prefix"),
+		regex: compileAnchoredRegexp(n.stringField("regex")),
 	}
 }
 
@@ -253,7 +255,9 @@ func httpRouteMatches(all []*documentNode, precedingCount int) []routeMatch {
 	}
 	named := func(list *documentNode) (out []headerOrParamMatch) {
 		for _, n := range list.elements() {
-			one := headerOrParamMatch{name: n.stringField("name"), stringMatch: stringMatch{exact: n.stringField("value")}}
+			one := headerOrParamMatch{
+				name: n.stringField("name"), stringMatch: stringMatch{exact: n.stringField("value")},
+			}
 			if n.stringField("type") == "RegularExpression" {
 				one.stringMatch = stringMatch{regex: compileAnchoredRegexp(n.stringField("value"))}
 			}

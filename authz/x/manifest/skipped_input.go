@@ -77,7 +77,8 @@ func (k *SkippedInput) OnlyDenies() bool {
 // OnlyAddsPolicies reports whether the skipped input consists of complete
 // policies, as opposed to patches that may modify the policies that were read.
 func (k *SkippedInput) OnlyAddsPolicies() bool {
-	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
+	return len(k.scopes) > 0 &&
+		!slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
 }
 
 // Affects reports whether the skipped input k can change a decision for target.
@@ -120,7 +121,9 @@ func literalOrEmpty(text string) string {
 // skipScopeOf extracts the literal namespace, action and target Services from
 // the policy n, which contains placeholders.
 func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
-	scope := skippedPolicyScope{namespace: literalOrEmpty(n.memberValue("metadata").stringField("namespace")), action: "ALLOW"}
+	scope := skippedPolicyScope{
+		namespace: literalOrEmpty(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
+	}
 	spec := n.memberValue("spec")
 	if action := literalOrEmpty(spec.stringField("action")); action != "" {
 		scope.action = action

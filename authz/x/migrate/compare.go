@@ -130,7 +130,8 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 					strings.TrimPrefix(c.ExampleRequest.ClientIdentity, "spiffe://") == p.WaypointIdentity
 			})
 			if len(report.Changes) > 0 || report.Coverage.Truncated {
-				differences = append(differences, DecisionDifference{name, tcp, report.Changes, report.Coverage.Truncated})
+				differences = append(differences,
+					DecisionDifference{name, tcp, report.Changes, report.Coverage.Truncated})
 			}
 		}
 	}

@@ -40,7 +40,9 @@ func (p *planner) convertResource(s sidecarPolicyResource) {
 // enforced in the same way after the migration. The parameter covered lists the
 // Services whose waypoint will enforce s.
 func (p *planner) recordUnenforced(s sidecarPolicyResource, covered []*migratedService) {
-	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool { return svc.selectorCoverage(s.selector) != noPods })
+	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
+		return svc.selectorCoverage(s.selector) != noPods
+	})
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
 			continue

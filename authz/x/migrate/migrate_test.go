@@ -121,7 +121,8 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 //   - No step of the migration allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{
-		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.DependsOnPath: policydiff.Depends,
+		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied,
+		proxypath.DependsOnPath: policydiff.Depends,
 	}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {

@@ -176,7 +176,8 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 	decision, decider := result.Decision()
 	out := Decision{
 		Result: map[proxypath.Decision]string{
-			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated, proxypath.DependsOnPath: Depends,
+			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
+			proxypath.DependsOnPath: Depends,
 		}[decision],
 	}
 	if decision == proxypath.DependsOnPath {

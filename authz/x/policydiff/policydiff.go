@@ -145,8 +145,9 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 	}
 	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, Defaults: o.DefaultRequest, Issuers: issuers,
-		Ports: o.Ports, Limit: o.MaxRequests,
+		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, Defaults: o.DefaultRequest,
+		Issuers: issuers,
+		Ports:   o.Ports, Limit: o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err

@@ -62,7 +62,8 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		alternatives: all, alternativeHit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies,
+		alternatives: all, alternativeHit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)),
+		policies:             policies,
 		alternativesByPolicy: of,
 	}
 }
@@ -125,7 +126,9 @@ func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coveragePr
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
-			out = append(out, coverageProbe{m, actionOrder(a.Action().String()), &c.alternativeHit[j], &c.policyApplied[i]})
+			out = append(out, coverageProbe{
+				m, actionOrder(a.Action().String()), &c.alternativeHit[j], &c.policyApplied[i],
+			})
 		}
 	}
 	return out, nil

@@ -32,7 +32,8 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	if err != nil {
 		return "error:\n" + err.Error() + "\n", ""
 	}
-	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(policies)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(policies)}},
+		manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -292,7 +292,9 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 
 // parseEntries parses n, which is a single entry or a list of entries, using
 // read. If n is nil, it returns one entry without fields.
-func (p *testTableParser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, string) clientOrOperation) []clientOrOperation {
+func (p *testTableParser) parseEntries(
+	n *yaml.Node, at string, read func(*yaml.Node, string) clientOrOperation,
+) []clientOrOperation {
 	switch {
 	case n == nil:
 		return []clientOrOperation{{}}

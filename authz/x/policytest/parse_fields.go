@@ -75,7 +75,8 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *req
 		}
 		f.add(func(c *Case) {
 			*map[string]*string{
-				"for": &c.TargetName, "source": &c.Query.ClientIdentity, "method": &c.Query.Method, "path": &c.Query.Path,
+				"for": &c.TargetName, "source": &c.Query.ClientIdentity, "method": &c.Query.Method,
+				"path":   &c.Query.Path,
 				"host":   &c.Query.Host,
 				"scheme": &c.Query.Scheme, "sni": &c.Query.ServerName,
 			}[key] = text
@@ -195,7 +196,9 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 
 // forEachKnownMember is like forEachMember but reports an error for any key
 // that is not in known.
-func (p *testTableParser) forEachKnownMember(n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node)) bool {
+func (p *testTableParser) forEachKnownMember(
+	n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node),
+) bool {
 	return p.forEachMember(n, at, func(key string, v *yaml.Node) {
 		if slices.Contains(knownKeys, key) {
 			visit(key, v)

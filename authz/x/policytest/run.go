@@ -70,7 +70,8 @@ func (r *runner) runCase(c Case) (CaseOutcome, error) {
 		o.Err = err
 		return o, nil //nolint:nilerr // fails the case, not the run
 	}
-	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination), result.Port, result.TCP
+	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination),
+		result.Port, result.TCP
 	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}

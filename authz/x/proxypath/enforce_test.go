@@ -65,7 +65,8 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					continue
 				}
 				plan, err := Find(set, Options{
-					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)}, SkipNameCheck: true,
+					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
+					SkipNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)

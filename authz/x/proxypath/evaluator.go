@@ -176,7 +176,8 @@ func (j *Evaluator) Plan(o Options) (*Plan, error) {
 }
 
 func (j *Evaluator) cachedPlan(key planCacheKey, o Options) (*Plan, error) {
-	key.waypoint, key.port, key.tcp, key.skipNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP, o.SkipNameCheck, o.DefaultPodMode
+	key.waypoint, key.port, key.tcp, key.skipNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP, o.SkipNameCheck,
+		o.DefaultPodMode
 	if plan := j.plans[key]; plan != nil {
 		return plan, nil
 	}
@@ -227,7 +228,8 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 // and can see the same request attributes.
 func (p *Proxy) rulesKey() string {
 	t := &p.Target
-	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "", p.NoClientIdentity)
+	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "",
+		p.NoClientIdentity)
 	if w := t.Workload; w != nil {
 		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
 	}

@@ -276,5 +276,6 @@ func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteR
 			ofGateway = append(ofGateway, r)
 		}
 	}
-	return slices.DeleteFunc([][]*manifest.RewriteRoute{ofGateway, ofMesh}, func(r []*manifest.RewriteRoute) bool { return r == nil })
+	return slices.DeleteFunc([][]*manifest.RewriteRoute{ofGateway, ofMesh},
+		func(r []*manifest.RewriteRoute) bool { return r == nil })
 }

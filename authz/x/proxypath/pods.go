@@ -60,7 +60,10 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	t := f.newTarget(f.plan.Destination)
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
 	return []Proxy{
-		{Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port, RewriteRoutes: f.rewritingRoutes(false)},
+		{
+			Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port,
+			RewriteRoutes: f.rewritingRoutes(false),
+		},
 	}
 }
 
@@ -143,7 +146,9 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 // withLabelVariants returns one, followed by a variant for each policy selector
 // that the pods could also match if they had more labels. The function may
 // reports whether the pods can have the labels of a selector.
-func (f *pathFinder) withLabelVariants(base podCandidate, canHaveLabels func(labels map[string]string) bool) []podCandidate {
+func (f *pathFinder) withLabelVariants(
+	base podCandidate, canHaveLabels func(labels map[string]string) bool,
+) []podCandidate {
 	out := []podCandidate{base}
 	for _, p := range f.set.SelectorPolicies(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
@@ -157,7 +162,9 @@ func (f *pathFinder) withLabelVariants(base podCandidate, canHaveLabels func(lab
 		}
 		maps.Copy(with.Labels, more)
 		with.existenceCondition = "its pods have " + formatLabels(more)
-		if !slices.ContainsFunc(out, func(c podCandidate) bool { return c.existenceCondition == with.existenceCondition }) {
+		if !slices.ContainsFunc(out, func(c podCandidate) bool {
+			return c.existenceCondition == with.existenceCondition
+		}) {
 			out = append(out, with)
 		}
 	}

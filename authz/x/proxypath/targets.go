@@ -109,7 +109,8 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 		}
 	}
 	near := manifest.SuggestName(o.Name, same)
-	if len(names) == 0 || near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKindInNamespace(o.Kind, o.Namespace) {
+	if len(names) == 0 ||
+		near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKindInNamespace(o.Kind, o.Namespace) {
 		if o.Kind == "Gateway" && !f.isUsedAsWaypoint(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))

@@ -48,7 +48,9 @@ func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 				p.Port, p, annotation)
 			return []podTransport{{bypassesSidecar: true}}
 		}
-		all = append(all, podTransport{condition: conditionPortBypassed + " (" + annotation + ")", bypassesSidecar: true})
+		all = append(all, podTransport{
+			condition: conditionPortBypassed + " (" + annotation + ")", bypassesSidecar: true,
+		})
 	}
 	if p.WaypointIdentity != "" { // A waypoint always uses mutual TLS.
 		return []podTransport{{}}
@@ -60,7 +62,8 @@ func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 		case m.Mode == manifest.MTLSStrict:
 			f.plan.MayRequireMTLS = true
 			if plaintext {
-				t.rejectionReason = m.PeerAuthenticationName + " requires mutual TLS, so the plaintext connection is closed"
+				t.rejectionReason = m.PeerAuthenticationName +
+					" requires mutual TLS, so the plaintext connection is closed"
 			}
 		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
 			t.plaintext = true

@@ -84,7 +84,9 @@ func formatPorts(ports []uint16) (names []string) {
 }
 
 // policiesFor returns the policies for a Service's waypoint and for its pods.
-func (s *PolicyGenerator) policiesFor(o istio.Object, all map[policyDestination]map[observedRequestKey]int) (out []GeneratedPolicy) {
+func (s *PolicyGenerator) policiesFor(
+	o istio.Object, all map[policyDestination]map[observedRequestKey]int,
+) (out []GeneratedPolicy) {
 	svc, name := s.service(o), o.Name
 	if o.Kind == "ServiceEntry" {
 		name += "-serviceentry" // A Service may have the same name.

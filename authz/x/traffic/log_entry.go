@@ -231,7 +231,8 @@ func (e *LogEntry) finalize() (ok bool) {
 	if e.malformed {
 		return false
 	}
-	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 && e.ClientIdentity == ""; e.identityNotLogged {
+	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 &&
+		e.ClientIdentity == ""; e.identityNotLogged {
 		e.KnownFields &^= Identity
 	}
 	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.ServiceHost == "" &&

@@ -295,7 +295,8 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 		toJSON(t, object{"log": istioLogLine}) + "\n" + toJSON(t, object{"log": own}) + "\n" +
 			toJSON(t, object{"log": odd, "level": "info"}),
 	} {
-		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ProxyLogLines != 1 || s.UnparsedLines != 1 ||
+		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ProxyLogLines != 1 ||
+			s.UnparsedLines != 1 ||
 			s.LineCount != 3 || !strings.Contains(s.UnparsedExamples[0].Text, odd) {
 			t.Errorf("%s: %+v", log, s)
 		}
@@ -306,7 +307,8 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 // request's object is not used as the request's host. It names the machine on
 // which the log was collected.
 func TestCollectorHostIsIgnored(t *testing.T) {
-	if all, _ := readLog(t, traffic.LogReaderOptions{}, `{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
+	if all, _ := readLog(t, traffic.LogReaderOptions{},
+		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
 		all[0].KnownFields&traffic.Host != 0 {
 		t.Errorf("%+v", all)
 	}
@@ -409,7 +411,8 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 		request:                     "2026-12-21T18:00:00.1Z stdout F GET /a cart",
 		"[%START_TIME%] " + request: `{"log":"[2026] GET /a cart\n","stream":"stdout"}`,
 	} {
-		if all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line); len(all) != 1 || all[0].Method != "GET" ||
+		if all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line); len(all) != 1 ||
+			all[0].Method != "GET" ||
 			all[0].Path != "/a" || all[0].Host != "cart" {
 			t.Errorf("%s: %+v, %+v", format, all, stats)
 		}

@@ -57,7 +57,8 @@ func isSingleSegment(segments []string) bool {
 // pageExtensions lists the file extensions of scripts, configuration files and
 // backups. Each such file is a distinct page, and scanners request hundreds of
 // them.
-const pageFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig " +
+const pageFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
+	"bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
 // isPageSegment reports whether the path segment s names a specific file and so

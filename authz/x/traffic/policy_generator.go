@@ -95,7 +95,8 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 		return
 	}
 	if s.requestCounts == nil {
-		s.requestCounts, s.portsByDestination = map[observedRequestKey]int{}, map[policyDestination]map[string][]uint16{}
+		s.requestCounts, s.portsByDestination = map[observedRequestKey]int{},
+			map[policyDestination]map[string][]uint16{}
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
 		if !s.atCapacity {
@@ -350,7 +351,9 @@ func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequ
 		}
 		clients[k.client][k] = all[k]
 	}
-	slices.SortStableFunc(p.OmittedRareRequests, func(a, b ObservedRequest) int { return cmp.Compare(b.Count, a.Count) })
+	slices.SortStableFunc(p.OmittedRareRequests, func(a, b ObservedRequest) int {
+		return cmp.Compare(b.Count, a.Count)
+	})
 	literal := literalPathsByTemplate(all)
 	restrictPorts := s.hasSeveralPorts(to)
 	rules := map[string]*GeneratedRule{}

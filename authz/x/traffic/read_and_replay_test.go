@@ -153,13 +153,15 @@ func TestReadGzippedLog(t *testing.T) {
 	if err := z.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 1 {
+	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 ||
+		len(stats.TruncatedFiles) != 1 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 0 {
+	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 ||
+		len(stats.TruncatedFiles) != 0 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 }
@@ -241,7 +243,8 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 		t.Fatal(err)
 	}
 	for host, want := range map[string]bool{"cart.shop.svc.cluster.local": true, "api.example.com": false} {
-		all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
+		all, _ := readLog(t, traffic.LogReaderOptions{},
+			strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
 		p := traffic.Replayer{Set: set}
 		if _, err := p.Decide(&all[0]); (err == nil) != want {
 			t.Errorf("%s: %v", host, err)

@@ -91,7 +91,9 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 	if previous == nil && a.Decision == Allowed || previous != nil && previous.Decision == a.Decision {
 		return
 	}
-	key := requestGroupKey{Decision: a.Decision, Client: e.clientName(), Service: e.targetName(), DecidedBy: a.DecidedBy}
+	key := requestGroupKey{
+		Decision: a.Decision, Client: e.clientName(), Service: e.targetName(), DecidedBy: a.DecidedBy,
+	}
 	if previous != nil {
 		key.PreviousDecision = previous.Decision
 	}

@@ -22,7 +22,9 @@ func assumeUnknownAttributes(
 	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
 ) (out []istio.Policy, missing AttributeSet) {
 	for _, p := range policies {
-		a := unknownAttributeResolver{knownFields: knownFields, assumeUnknownMatches: unknownMatches(p.Spec.GetAction())}
+		a := unknownAttributeResolver{
+			knownFields: knownFields, assumeUnknownMatches: unknownMatches(p.Spec.GetAction()),
+		}
 		a.assumeAgainstRequest = a.assumeUnknownMatches != assumePermissive(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.

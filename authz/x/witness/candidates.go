@@ -19,7 +19,9 @@ const (
 // candidateValues returns the values to try for dimension d, derived from the
 // constants in the given constraints, with the simplest first. Constraints on
 // other dimensions are ignored.
-func candidateValues(d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string) []candidateValue {
+func candidateValues(
+	d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
+) []candidateValue {
 	var own []dnf.Constraint
 	for _, t := range constraints {
 		if t.Attribute == d {

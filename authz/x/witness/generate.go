@@ -45,7 +45,8 @@ func (s *querySearch) generateQueries() {
 	for i, p := range s.alternatives {
 		for _, x := range p.attributeMatchers {
 			if len(baseQueries[i]) > 0 {
-				s.addQueryVariations(baseQueries[i][:1], x.attribute, x.acceptedValues[:min(len(x.acceptedValues), x.positiveValueCount)])
+				s.addQueryVariations(baseQueries[i][:1], x.attribute,
+					x.acceptedValues[:min(len(x.acceptedValues), x.positiveValueCount)])
 			}
 		}
 	}
@@ -149,7 +150,8 @@ func (s *querySearch) avoidMatches(
 		clear := true
 		r, err := q.ToAuthzRequest(s.options.PathOptions)
 		for _, o := range s.alternatives {
-			if err != nil || isAlternativeIn(o, keep) || !shouldAvoid(o) || !s.countMatchCheck() || !o.matcher.Match(r) {
+			if err != nil || isAlternativeIn(o, keep) || !shouldAvoid(o) || !s.countMatchCheck() ||
+				!o.matcher.Match(r) {
 				continue
 			}
 			clear = false

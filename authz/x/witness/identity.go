@@ -80,7 +80,9 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 			spiffeIdentity{trustDomain, "x" + n, unrelatedServiceAccount}.String())...)
 	}
 	out = append(out,
-		stringCandidates(spiffeIdentity{unrelatedValue + ".example", unrelatedName, unrelatedServiceAccount}.String())...)
+		stringCandidates(spiffeIdentity{
+			unrelatedValue + ".example", unrelatedName, unrelatedServiceAccount,
+		}.String())...)
 	return append(out, candidateValue{absent: true}) // no identity
 }
 
@@ -122,7 +124,8 @@ func matchingPrincipals(c, trustDomain string) []string {
 		head := c[:len(c)-1]
 		for _, tail := range []string{
 			"", "x", "/sa/" + unrelatedServiceAccount, "sa/" + unrelatedServiceAccount, unrelatedServiceAccount,
-			"/ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount, "ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
+			"/ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
+			"ns/" + unrelatedName + "/sa/" + unrelatedServiceAccount,
 			unrelatedName + "/sa/" + unrelatedServiceAccount,
 		} {
 			if _, ok := parseIdentity(head + tail); ok {

@@ -53,7 +53,9 @@ type attributeMatcher struct {
 }
 
 func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch, error) {
-	s := &querySearch{options: o, seenQueries: map[string]bool{}, constraints: map[dnf.RequestAttribute][]dnf.Constraint{}}
+	s := &querySearch{
+		options: o, seenQueries: map[string]bool{}, constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
+	}
 	known := map[string]bool{}
 	for _, a := range alternatives {
 		if key := a.EquivalenceKey(); known[key] { // unchanged between two compared sets

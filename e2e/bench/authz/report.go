@@ -201,7 +201,9 @@ request with and without RBAC, and the difference. A number in parentheses is th
 		fmt.Fprintf(&b, " %s |", formatSeconds(r.envoyCPUSecondsPerRequest(n)))
 	}
 	b.WriteByte('\n')
-	row("Envoy, RBAC only", func(n int) float64 { return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBAC) })
+	row("Envoy, RBAC only", func(n int) float64 {
+		return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBAC)
+	})
 	for _, name := range []string{"cedar-go", "OPA", "gowaypoint"} {
 		row(name, func(n int) float64 { return medians[engineBenchmarkName(name, n)][cpuSecondsUnit] })
 	}
@@ -226,7 +228,8 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		if !x.Met {
 			met = "**missed**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel, formatValue(x.MeasuredValue, x.Unit), met)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel,
+			formatValue(x.MeasuredValue, x.Unit), met)
 	}
 	fmt.Fprintf(&b,
 		"\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n",

@@ -66,7 +66,9 @@ func RulesToRBAC(rules []Rule) *rbacv3.RBAC {
 	for _, r := range rules {
 		out.Policies[r.Name] = rbacPolicy(
 			headerPermission(":method", exactMatcher(r.Method)),
-			pathPermission(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.PathPrefix}}),
+			pathPermission(&matcherv3.StringMatcher{
+				MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.PathPrefix},
+			}),
 			r.Principal)
 	}
 	return out

@@ -86,7 +86,8 @@ func MeasureSubcommands(
 		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
 		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
-		meshgen.WriteManifests(filepath.Join(dir, "new"), meshgen.Options{PolicyCount: n, Varied: true, ChangeOneRule: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "new"),
+			meshgen.Options{PolicyCount: n, Varied: true, ChangeOneRule: true}),
 		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(sampleTestCasesYAML), 0o600),
@@ -163,14 +164,16 @@ func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (C
 		return CommandResourceUsage{}, err
 	}
 	if code := cmd.ProcessState.ExitCode(); code != v.ExitCode {
-		return CommandResourceUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
-			out.Bytes()[:min(out.Len(), 2000)])
+		return CommandResourceUsage{},
+			fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
+				out.Bytes()[:min(out.Len(), 2000)])
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 	if !ok {
 		return CommandResourceUsage{}, errors.New("the system does not say what a process took")
 	}
-	return CommandResourceUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024}, nil
+	return CommandResourceUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024},
+		nil
 }
 
 // subcommandSeconds returns the median run time of a subcommand with n

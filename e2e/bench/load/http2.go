@@ -190,7 +190,9 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Reques
 // RunStreamLoop runs a closed loop of m on the HTTP/2 connections inners. The
 // parameter each is the number of streams that every connection keeps in
 // flight.
-func RunStreamLoop(ctx context.Context, http2Conns []*HTTP2Conn, each int, m *HTTP2Request, w MeasurementWindow) (*Result, error) {
+func RunStreamLoop(
+	ctx context.Context, http2Conns []*HTTP2Conn, each int, m *HTTP2Request, w MeasurementWindow,
+) (*Result, error) {
 	run := newLoadRun()
 	for _, c := range http2Conns {
 		c.setRequest(m, func(e *streamState) {

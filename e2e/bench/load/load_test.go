@@ -79,7 +79,8 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 func TestOpenLoopKeepsItsRate(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
-	r, err := load.RunOpenLoop(context.Background(), tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), 1000,
+	r, err := load.RunOpenLoop(context.Background(), tunnels,
+		target.NewGetRequest("/", backend.DefaultBodyLength), 1000,
 		load.MeasurementWindow{Warmup: 100 * time.Millisecond, Duration: time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +158,8 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
 	for _, r := range []*load.Request{
-		target.NewUploadRequest(0), target.NewUploadRequest(1), target.NewUploadRequest(3 << 20), target.NewGetRequest("/", backend.DefaultBodyLength),
+		target.NewUploadRequest(0), target.NewUploadRequest(1), target.NewUploadRequest(3 << 20),
+		target.NewGetRequest("/", backend.DefaultBodyLength),
 	} {
 		if err := tunnels[0].Do(r); err != nil {
 			t.Error(err)
@@ -170,7 +172,8 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 
 func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	target, b := startBackend(t)
-	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.NewGetRequest("/", backend.DefaultBodyLength),
+	r, err := load.RunConnectionChurn(context.Background(), target, 4,
+		target.NewGetRequest("/", backend.DefaultBodyLength),
 		load.MeasurementWindow{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
@@ -200,12 +203,14 @@ func TestWrongResponseFailsRun(t *testing.T) {
 		"length": target.NewGetRequest("/", 499),
 		"status": {Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 403, WantLength: 500},
 		"content": {
-			Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied"),
+			Raw: target.NewGetRequest("/", 500).Raw, WantStatus: 200, WantLength: 500,
+			WantBody: []byte("RBAC: access denied"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, tunnels := dialTunnels(t, target, 1, 1)
-			_, err := load.RunClosedLoop(context.Background(), tunnels, r, load.MeasurementWindow{Duration: 10 * time.Second})
+			_, err := load.RunClosedLoop(context.Background(), tunnels, r,
+				load.MeasurementWindow{Duration: 10 * time.Second})
 			if err == nil || !strings.Contains(err.Error(), "answer") {
 				t.Errorf("error %v; want one about the answer", err)
 			}

@@ -19,11 +19,15 @@ func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w
 
 // RunOpenEchoLoop is like [RunOpenLoop], but sends message to the TCP echo
 // service.
-func RunOpenEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w MeasurementWindow) (*Result, error) {
+func RunOpenEchoLoop(
+	ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w MeasurementWindow,
+) (*Result, error) {
 	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
-func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, do func(*Tunnel) error) (*Result, error) {
+func openLoop(
+	ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, do func(*Tunnel) error,
+) (*Result, error) {
 	run := newLoadRun()
 	// The run fails if a tunnel falls so far behind that its queue overflows.
 	const maxBacklog = 1024

@@ -174,7 +174,9 @@ func closedLoop[C any](ctx context.Context, clients []C, w MeasurementWindow, do
 // RunTunnelChurn runs a closed loop in which every request uses a new tunnel:
 // it sends CONNECT, sends r, and closes both directions. The parameter each is
 // the number of concurrent tunnels per connection.
-func RunTunnelChurn(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request, w MeasurementWindow) (*Result, error) {
+func RunTunnelChurn(
+	ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request, w MeasurementWindow,
+) (*Result, error) {
 	run := newLoadRun()
 	for _, c := range conns {
 		for range tunnelsPerConn {
@@ -198,7 +200,9 @@ func RunTunnelChurn(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *R
 // RunConnectionChurn runs a closed loop in which every request uses a new TLS
 // connection: it performs the handshake, sends CONNECT, sends r, and closes the
 // tunnel and the connection. It keeps concurrency requests in flight.
-func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *Request, w MeasurementWindow) (*Result, error) {
+func RunConnectionChurn(
+	ctx context.Context, target Target, concurrency int, r *Request, w MeasurementWindow,
+) (*Result, error) {
 	return closedLoop(ctx, make([]struct{}, concurrency), w, func(struct{}) error {
 		c, err := Dial(ctx, target)
 		if err != nil {
@@ -286,7 +290,9 @@ func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, mes
 // openClients opens tunnels on all of conns, a few at a time, and returns the
 // result of calling client on every tunnel. The parameter each is the number of
 // tunnels per connection.
-func openClients[C any](ctx context.Context, conns []*Conn, tunnelsPerConn int, client func(*Tunnel) (C, error)) ([]C, error) {
+func openClients[C any](
+	ctx context.Context, conns []*Conn, tunnelsPerConn int, client func(*Tunnel) (C, error),
+) ([]C, error) {
 	var mu sync.Mutex
 	all := make([]C, 0, len(conns)*tunnelsPerConn)
 	err := forEachConcurrently(ctx, conns, func(ctx context.Context, conn *Conn) error {

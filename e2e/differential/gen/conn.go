@@ -24,7 +24,10 @@ var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 var ClientPeers = []authz.Peer{
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][0]}},
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][1], sampleValuesByKind[kindPrincipal][3]}},
-	{URISANs: []string{sampleValuesByKind[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"}, Subject: "CN=web,O=shop"},
+	{
+		URISANs: []string{sampleValuesByKind[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"},
+		Subject: "CN=web,O=shop",
+	},
 	{DNSSANs: []string{"web.example.com", "api.example.com"}},
 	{Subject: "CN=web,O=shop"},
 	{Subject: "CN=api"},

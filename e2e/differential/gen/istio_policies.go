@@ -144,10 +144,12 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 		Principals: w.randomValuesOrNil(w.principalPattern), NotPrincipals: w.randomValuesOrNil(w.principalPattern),
 		RequestPrincipals:    w.randomValuesOrNil(w.requestPrincipalPattern),
 		NotRequestPrincipals: w.randomValuesOrNil(w.requestPrincipalPattern),
-		Namespaces:           w.randomValuesOrNil(w.namespacePattern), NotNamespaces: w.randomValuesOrNil(w.namespacePattern),
-		IpBlocks: w.randomValuesOrNil(w.randomIPBlock), NotIpBlocks: w.randomValuesOrNil(w.randomIPBlock),
+		Namespaces:           w.randomValuesOrNil(w.namespacePattern),
+		NotNamespaces:        w.randomValuesOrNil(w.namespacePattern),
+		IpBlocks:             w.randomValuesOrNil(w.randomIPBlock), NotIpBlocks: w.randomValuesOrNil(w.randomIPBlock),
 		RemoteIpBlocks: w.randomValuesOrNil(w.randomIPBlock), NotRemoteIpBlocks: w.randomValuesOrNil(w.randomIPBlock),
-		TrustDomains: w.randomValuesOrNil(w.trustDomainPattern), NotTrustDomains: w.randomValuesOrNil(w.trustDomainPattern),
+		TrustDomains:    w.randomValuesOrNil(w.trustDomainPattern),
+		NotTrustDomains: w.randomValuesOrNil(w.trustDomainPattern),
 	}
 	if w.chanceOneIn(4) { // excludes principals and namespaces
 		return &securityv1beta1.Source{
@@ -160,10 +162,12 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 
 func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts: w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)), NotHosts: w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)),
-		Ports: w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
-		Methods: w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)), NotMethods: w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
-		Paths: w.randomValuesOrNil(w.pathPattern), NotPaths: w.randomValuesOrNil(w.pathPattern),
+		Hosts:    w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)),
+		NotHosts: w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)),
+		Ports:    w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
+		Methods:    w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
+		NotMethods: w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
+		Paths:      w.randomValuesOrNil(w.pathPattern), NotPaths: w.randomValuesOrNil(w.pathPattern),
 	}
 }
 
@@ -180,13 +184,17 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.namespacePattern},
 		{"source.principal", w.principalPattern},
 		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.trustDomainPattern},
-		{"request.auth.principal", w.requestPrincipalPattern}, {"request.auth.audiences", w.wildcardPatternFunc(kindClaim)},
+		{"request.auth.principal", w.requestPrincipalPattern},
+		{"request.auth.audiences", w.wildcardPatternFunc(kindClaim)},
 		{"request.auth.presenter", w.wildcardPatternFunc(kindClaim)},
 		{"request.auth.claims[groups]", w.wildcardPatternFunc(kindClaim)},
 		{"request.auth.claims[nested][sub]", w.wildcardPatternFunc(kindClaim)},
 		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString},
 		{"connection.sni", w.wildcardPatternFunc(kindServerName)},
-		{"experimental.envoy.filters." + pair.NonJWTMetadataNamespace + "[" + pair.NonJWTMetadataKey + "]", w.wildcardPatternFunc(kindClaim)},
+		{
+			"experimental.envoy.filters." + pair.NonJWTMetadataNamespace + "[" + pair.NonJWTMetadataKey + "]",
+			w.wildcardPatternFunc(kindClaim),
+		},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
 	if !w.chanceOneIn(4) {

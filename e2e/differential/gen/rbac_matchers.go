@@ -63,9 +63,10 @@ func (w rbacGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
 			r := w.randomCIDR()
 			return &xdscorev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()}
 		})
-		return &matcherv3.FilterStateMatcher{Key: pair.AddressFilterStateKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
-			AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: w.chanceOneIn(3)},
-		}}
+		return &matcherv3.FilterStateMatcher{Key: pair.AddressFilterStateKey,
+			Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
+				AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: w.chanceOneIn(3)},
+			}}
 	}
 	key := authz.PeerPrincipal
 	if w.chanceOneIn(10) {
@@ -81,7 +82,8 @@ func (w rbacGenerator) sourcedMetadataMatcher() *rbacv3.SourcedMetadata {
 	if !w.chanceOneIn(3) {
 		m.MetadataSource = rbacv3.MetadataSource_ROUTE
 		m.MetadataMatcher.Filter = pair.RouteMetadataNamespace
-		m.MetadataMatcher.Path = metadataPath(pickRandom(w.Generator, []string{"tier", "level", "on", "tags", "absent"}))
+		m.MetadataMatcher.Path = metadataPath(pickRandom(w.Generator,
+			[]string{"tier", "level", "on", "tags", "absent"}))
 	}
 	return m
 }
@@ -98,7 +100,9 @@ func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 }
 
 func (w rbacGenerator) metadataMatcher() *matcherv3.MetadataMatcher {
-	m := &matcherv3.MetadataMatcher{Filter: pair.JWTMetadataNamespace, Invert: w.chanceOneIn(4), Value: w.valueMatcher(2)}
+	m := &matcherv3.MetadataMatcher{
+		Filter: pair.JWTMetadataNamespace, Invert: w.chanceOneIn(4), Value: w.valueMatcher(2),
+	}
 	switch w.IntN(8) {
 	case 0:
 		m.Filter, m.Path = pair.NonJWTMetadataNamespace, metadataPath(pair.NonJWTMetadataKey)
@@ -140,7 +144,9 @@ func (w rbacGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 		if w.chanceOneIn(2) {
 			start := pickRandom(w.Generator, sampleNumbers)
 			d.MatchPattern = &matcherv3.DoubleMatcher_Range{
-				Range: &typev3.DoubleRange{Start: start, End: start + pickRandom(w.Generator, []float64{0, 0.5, 1, 100})},
+				Range: &typev3.DoubleRange{
+					Start: start, End: start + pickRandom(w.Generator, []float64{0, 0.5, 1, 100}),
+				},
 			}
 		}
 		m.MatchPattern = &matcherv3.ValueMatcher_DoubleMatch{DoubleMatch: d}

@@ -40,7 +40,8 @@ func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
 	r.Method = w.methodValue(c)
 	r.Target = w.requestTarget(c)
-	r.Host = sanitizeHeaderValue(w.valueNearLiteral(slices.Concat(c.headers[":authority"], c.headers["host"]), kindHost))
+	r.Host = sanitizeHeaderValue(w.valueNearLiteral(slices.Concat(c.headers[":authority"], c.headers["host"]),
+		kindHost))
 	if w.chanceOneIn(6) {
 		r.Host = w.hostVariant(r.Host)
 	}

@@ -49,7 +49,8 @@ const (
 	DeviationForwardedAddress
 
 	// AllExceptions enables every exception, which gives the behavior of authz.
-	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate | DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
+	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate |
+		DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
 )
 
 // ExceptionNames maps each exception to a short description.
@@ -81,7 +82,8 @@ func Decide(s *pair.PolicySet, r *authz.Request, with EnvoyDeviation) pair.Chain
 			if policy == "" {
 				policy = "none"
 			}
-			a.Allowed, a.ResponseCodeDetails = false, "rbac_access_denied_matched_policy["+strings.Map(whitespaceToUnderscore, policy)+"]"
+			a.Allowed, a.ResponseCodeDetails = false,
+				"rbac_access_denied_matched_policy["+strings.Map(whitespaceToUnderscore, policy)+"]"
 			break
 		}
 		out.MatchedPolicy, out.Result = policy, result

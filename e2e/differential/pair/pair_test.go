@@ -39,7 +39,9 @@ func TestRemoteAddress(t *testing.T) {
 		if c.forwarded != "" {
 			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
-		view, ok := r.ToAuthzRequest(&pair.ConnSpec{Listener: listenerByName(t, c.listener), Source: peer, Destination: peer}, 80)
+		view, ok := r.ToAuthzRequest(&pair.ConnSpec{
+			Listener: listenerByName(t, c.listener), Source: peer, Destination: peer,
+		}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
 			t.Errorf("%s %q: %s, want %s", c.listener, c.forwarded, got, c.want)
 		}

@@ -139,7 +139,8 @@ func connectionManager(l *pair.EnvoyListener, routes string) jsonObject {
 		typedExtension("state", "envoy.extensions.filters.http.set_filter_state.v3.Config",
 			jsonObject{"on_request_headers": jsonList{
 				filterStateRule(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
-				filterStateRule(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"), peerAddressRule(),
+				filterStateRule(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
+				peerAddressRule(),
 			}}),
 	}
 	for i := range pair.MaxRBACFilters {

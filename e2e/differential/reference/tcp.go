@@ -52,7 +52,9 @@ const maxConcurrentSessions = 16
 // sessions, and returns the outcome of each. A session was allowed if the echo
 // filter behind the policies responded. The deciding policy and the shadow
 // results are read from the access log.
-func RunTCPSessions(ctx context.Context, sets []*pair.PolicySet, sessions []TCPSession) (outcomes []pair.ChainOutcome, err error) {
+func RunTCPSessions(
+	ctx context.Context, sets []*pair.PolicySet, sessions []TCPSession,
+) (outcomes []pair.ChainOutcome, err error) {
 	dir, err := os.MkdirTemp("", "differential-tcp-")
 	if err != nil {
 		return nil, err

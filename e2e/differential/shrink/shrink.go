@@ -23,7 +23,9 @@ type PolicyRequestPair struct {
 // returns the last one. It calls fails with batches of at most limit
 // candidates, because the fixed cost of a call exceeds the cost per pair. fails
 // returns the index of a failing candidate, or -1 if there is none.
-func Shrink(p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error)) (PolicyRequestPair, error) {
+func Shrink(
+	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
+) (PolicyRequestPair, error) {
 	for {
 		candidates := smallerPairs(p)
 		found := -1

@@ -104,8 +104,9 @@ type jsonObject = map[string]any
 // recover, gowaypoint must use them again.
 func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
-		AllowedMethod: http.MethodGet, EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.NetworkPrefix) },
-		ServeTunnel: func(_ *sidebyside.Side, c *sidebyside.Conn) { serveOK(c) },
+		AllowedMethod: http.MethodGet,
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.NetworkPrefix) },
+		ServeTunnel:   func(_ *sidebyside.Side, c *sidebyside.Conn) { serveOK(c) },
 	})
 	pods := map[*sidebyside.Side][]*podProcess{}
 	lab.ForEachSide(func(s *sidebyside.Side) {

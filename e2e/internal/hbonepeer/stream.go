@@ -44,7 +44,9 @@ var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 // newStream creates a stream with the given ID and registers it. The caller
 // must hold c.mu.
 func (c *Conn) newStream(id uint32) *Stream {
-	s := &Stream{conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindow}, sendWindow: c.initialSendWindow}
+	s := &Stream{
+		conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindow}, sendWindow: c.initialSendWindow,
+	}
 	s.readable.L = &c.mu
 	c.streams[id] = s
 	return s
@@ -197,7 +199,8 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for n < len(p) {
-		for s.err == nil && !s.localClosed && (s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= maxOutputBufferBytes) {
+		for s.err == nil && !s.localClosed &&
+			(s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= maxOutputBufferBytes) {
 			c.sendStateChanged.Wait()
 		}
 		switch {

@@ -24,7 +24,8 @@ func NetHTTP(binary string) ProxyKind {
 		}
 		c := s.Config
 		args := []string{
-			"-listen", c.HBONEAddress(), "-pod", netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(), "-certs", p.dir,
+			"-listen", c.HBONEAddress(), "-pod", netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(),
+			"-certs", p.dir,
 			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
 			"-protocol", map[testmesh.PortProtocol]string{
 				testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp",

@@ -48,7 +48,8 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	t.Run("uploads", func(t *testing.T) {
 		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
 		target := p.target(p.client)
-		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"), target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
+		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"),
+			target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
 		p.checkBackendRequests(3)
 	})
 	t.Run("http2", func(t *testing.T) {
@@ -67,7 +68,9 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		p.checkBackendRequests(2)
 	})
 	t.Run("tcp", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true}})
+		p := startProxy(t, s, testmesh.Config{
+			PortProtocol: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true},
+		})
 		p.runInTunnel(p.target(p.client), func(tunnel *load.Tunnel) error {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
 		})
@@ -87,7 +90,8 @@ func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.Policy) {
 	p := startProxy(t, s, testmesh.Config{Policy: policy})
 	target := p.target(p.client)
 	get := target.NewGetRequest("/", backend.DefaultBodyLength)
-	p.sendHTTP1(target, get, get, target.NewDeniedPostRequest("/"), target.NewGetRequest("/bytes/3000000", 3_000_000), get)
+	p.sendHTTP1(target, get, get, target.NewDeniedPostRequest("/"),
+		target.NewGetRequest("/bytes/3000000", 3_000_000), get)
 	if policy.MatchPrincipal {
 		denied := target.NewDeniedPostRequest("/")
 		denied.Raw = get.Raw

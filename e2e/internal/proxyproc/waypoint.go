@@ -23,33 +23,37 @@ import (
 // template. It receives its configuration over delta ADS and reads its
 // certificates from the files that a SPIFFE provider would mount.
 func Waypoint(binary string) ProxyKind {
-	return ProxyKind{Name: "waypoint", SupportsXDS: true, Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
-		if s.ControlPlane != nil {
-			return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
-		}
-		r, err := s.Config.Resources()
-		if err != nil {
-			return nil, err
-		}
-		workloads := []testmesh.Workload{
-			{Name: "helloworld-1", Address: s.Config.PodIP, ServiceAccount: "helloworld", CanonicalName: "helloworld"},
-		}
-		if s.ClientAddr.IsValid() {
-			workloads = append(workloads, testmesh.Workload{
-				Name: "client-1", Address: s.ClientAddr, ServiceAccount: "client", CanonicalName: "client",
-			})
-		}
-		control, err := testmesh.NewControlPlane(r, workloads)
-		if err != nil {
-			return nil, err
-		}
-		p, err := startWaypoint(ctx, s, binary, control, control.Close)
-		if err != nil {
-			control.Close()
-			return nil, err
-		}
-		return p, nil
-	}}
+	return ProxyKind{Name: "waypoint", SupportsXDS: true,
+		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
+			if s.ControlPlane != nil {
+				return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
+			}
+			r, err := s.Config.Resources()
+			if err != nil {
+				return nil, err
+			}
+			workloads := []testmesh.Workload{
+				{
+					Name: "helloworld-1", Address: s.Config.PodIP, ServiceAccount: "helloworld",
+					CanonicalName: "helloworld",
+				},
+			}
+			if s.ClientAddr.IsValid() {
+				workloads = append(workloads, testmesh.Workload{
+					Name: "client-1", Address: s.ClientAddr, ServiceAccount: "client", CanonicalName: "client",
+				})
+			}
+			control, err := testmesh.NewControlPlane(r, workloads)
+			if err != nil {
+				return nil, err
+			}
+			p, err := startWaypoint(ctx, s, binary, control, control.Close)
+			if err != nil {
+				control.Close()
+				return nil, err
+			}
+			return p, nil
+		}}
 }
 
 // startWaypoint starts binary and waits until it is ready. If onStop is

@@ -101,7 +101,8 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counter
 			t.Logf("%s, %s: %.1000v", envoyResult.Case, envoyResult.Request, envoyResult.Values)
 		}
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.Values)) {
-			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.Values[key]), l.Waypoint.MaskNetworkPrefix(waypointResult.Values[key])
+			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.Values[key]),
+				l.Waypoint.MaskNetworkPrefix(waypointResult.Values[key])
 			if a != b && !known.Has(envoyResult.Case, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.Case, envoyResult.Request, key, a, b)
 			}

@@ -44,7 +44,8 @@ func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
 		case len(fields) != 4 || !reason:
 			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
 		default:
-			all.entries = append(all.entries, &expectedDifference{line, fields[0], fields[1], fields[2], fields[3], false})
+			all.entries = append(all.entries,
+				&expectedDifference{line, fields[0], fields[1], fields[2], fields[3], false})
 		}
 	}
 	return all

@@ -98,8 +98,9 @@ func Start(t testing.TB, o Options) *Lab {
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
 		s := &Side{
-			Name: name, NetworkPrefix: portalloc.ClaimLoopbackNetwork(t), Dir: t.TempDir(), t: t, clientIdentity: client,
-			podTLSConfig: pod.TLSConfig(waypoint.SPIFFE),
+			Name: name, NetworkPrefix: portalloc.ClaimLoopbackNetwork(t), Dir: t.TempDir(), t: t,
+			clientIdentity: client,
+			podTLSConfig:   pod.TLSConfig(waypoint.SPIFFE),
 		}
 		s.config = testmesh.Config{
 			ListenIP: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.addr(2), PortProtocol: o.PortProtocol,

@@ -133,7 +133,9 @@ func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 
 // startControlPlane starts a control plane that serves the resources in all.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
-	p := &ControlPlane{resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16)}
+	p := &ControlPlane{
+		resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
+	}
 	for _, r := range all {
 		p.put(r)
 	}

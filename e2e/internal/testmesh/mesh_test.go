@@ -108,7 +108,9 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 			"explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
 			t.Errorf("port %d: the pod gets HTTP/2: %v", port, got)
 		}
-		for _, no := range map[PortProtocol][]string{TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"}}[port] {
+		for _, no := range map[PortProtocol][]string{
+			TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"},
+		}[port] {
 			if strings.Contains(string(text), no) {
 				t.Errorf("port %d: %s is still there", port, no)
 			}

@@ -86,7 +86,8 @@ func TestResourceFields(t *testing.T) {
 			t.Errorf("%s / %s = %q, %v, want %q", test.resource, test.divisor, got, err, test.want)
 		}
 	}
-	if _, err := (downwardAPI{}).resolveResourceFieldRef(c, &corev1.ResourceFieldSelector{Resource: "limits.gpu"}); err == nil {
+	if _, err := (downwardAPI{}).resolveResourceFieldRef(c,
+		&corev1.ResourceFieldSelector{Resource: "limits.gpu"}); err == nil {
 		t.Error("an unknown resource was resolved")
 	}
 }

@@ -42,7 +42,8 @@ type pod struct {
 func newPod(r *Runner, object *corev1.Pod) *pod {
 	_, isMirror := object.Annotations[mirrorAnnotation]
 	p := &pod{
-		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror, apiObject: object,
+		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror,
+		apiObject:     object,
 		dir:           filepath.Join(r.Dir, "pods", string(object.UID)),
 		statusChanged: make(chan struct{}, 1),
 		stopped:       make(chan struct{}),

@@ -119,7 +119,8 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	defer func() { _ = pod.Close() }()
 	if err := pod.Do(func() error {
-		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), CaptureTraffic(nodeIP), CaptureTraffic(nodeIP))
+		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), CaptureTraffic(nodeIP),
+			CaptureTraffic(nodeIP))
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -28,22 +28,27 @@ import (
 // those paths. Requests on that route are GET, or POST with a body.
 func addExtAuthzFilters(hcm jsonObject, pod any) jsonObject {
 	anyPrincipal := jsonObject{"any": true}
-	rules := jsonObject{"action": "DENY", "policies": jsonObject{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": jsonObject{
-		"permissions": []any{jsonObject{"url_path": jsonObject{"path": jsonObject{"prefix": "/authz/"}}}},
-		"principals":  []any{anyPrincipal}}}}
+	rules := jsonObject{"action": "DENY",
+		"policies": jsonObject{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": jsonObject{
+			"permissions": []any{jsonObject{"url_path": jsonObject{"path": jsonObject{"prefix": "/authz/"}}}},
+			"principals":  []any{anyPrincipal}}}}
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, 0,
 		any(jsonObject{"name": "envoy.filters.http.rbac",
 			"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
 				"shadow_rules": rules, "shadow_rules_stat_prefix": "istio_ext_authz_"}}),
 		any(jsonObject{"name": "envoy.filters.http.ext_authz",
-			"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
+			"typed_config": jsonObject{
+				"@type":                 "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
 				"transport_api_version": "V3",
-				"grpc_service":          jsonObject{"envoy_grpc": jsonObject{"cluster_name": "authz"}, "timeout": "10s"},
-				"with_request_body":     jsonObject{"max_request_bytes": 10}, "validate_mutations": true,
+				"grpc_service": jsonObject{
+					"envoy_grpc": jsonObject{"cluster_name": "authz"}, "timeout": "10s",
+				},
+				"with_request_body": jsonObject{"max_request_bytes": 10}, "validate_mutations": true,
 				"filter_enabled_metadata": jsonObject{"filter": "envoy.filters.http.rbac",
 					"path":  []any{jsonObject{"key": "istio_ext_authz_shadow_effective_policy_id"}},
-					"value": jsonObject{"string_match": jsonObject{"prefix": "istio-ext-authz"}}}}}))
+					"value": jsonObject{"string_match": jsonObject{"prefix": "istio-ext-authz"}}},
+			}}))
 	return jsonObject{"name": "/authz", "match": jsonObject{"prefix": "/authz/"}, "route": jsonObject{"cluster": pod}}
 }
 

@@ -89,7 +89,8 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	}
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	http2 := jsonObject{"typed_extension_protocol_options": jsonObject{options: jsonObject{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}}
+		"@type":                "type.googleapis.com/" + options,
+		"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}}
 	addCluster("empty", "", nil)
 	addCluster("closed", s.NetworkPrefix+".2:1", nil)
 	addCluster("overflow", s.NetworkPrefix+".2:1", jsonObject{
@@ -103,7 +104,8 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	addCluster("authz", startAuthzServer(s), http2)
 	addCluster("logs", startLogService(s), http2)
 	addCluster("short", address, jsonObject{"typed_extension_protocol_options": jsonObject{options: jsonObject{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+		"@type":                        "type.googleapis.com/" + options,
+		"explicit_http_config":         jsonObject{"http2_protocol_options": jsonObject{}},
 		"common_http_protocol_options": jsonObject{"max_stream_duration": "1s"}}}})
 	addCluster("dropped", address, http2)
 	setDropOverload(r, 1_000_000)
@@ -120,7 +122,9 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 // of requests per million.
 func setDropOverload(r *testmesh.Resources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(jsonObject)["policy"] = jsonObject{"drop_overloads": []any{
-		jsonObject{"category": "all", "drop_percentage": jsonObject{"numerator": millionths, "denominator": "MILLION"}}}}
+		jsonObject{
+			"category": "all", "drop_percentage": jsonObject{"numerator": millionths, "denominator": "MILLION"},
+		}}}
 }
 
 // connectionManager returns the HTTP connection manager of the listener's first
@@ -152,7 +156,9 @@ func addFaultRoutes(listener jsonObject, s *sidebyside.Side) {
 			"mutations": jsonObject{
 				"request_mutations": []any{
 					jsonObject{
-						"append": jsonObject{"header": jsonObject{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}},
+						"append": jsonObject{
+							"header": jsonObject{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"},
+						},
 					},
 				}}}}, router)
 	vhost := hcm["route_config"].(jsonObject)["virtual_hosts"].([]any)[0].(jsonObject)
@@ -191,11 +197,15 @@ func addFaultRoutes(listener jsonObject, s *sidebyside.Side) {
 	route("/per-try", jsonObject{
 		"cluster": pod, "retry_policy": jsonObject{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"},
 	})
-	route("/status/503/retried", jsonObject{"cluster": pod, "retry_policy": jsonObject{"retry_on": "5xx", "num_retries": 2}})
+	route("/status/503/retried", jsonObject{
+		"cluster": pod, "retry_policy": jsonObject{"retry_on": "5xx", "num_retries": 2},
+	})
 	route("/idle", jsonObject{"cluster": pod, "timeout": "0s", "idle_timeout": "1s"})
 	route("/rewritten", jsonObject{"cluster": pod, "prefix_rewrite": "/elsewhere", "host_rewrite_literal": "other:80"})
 	route("/tls", jsonObject{"cluster": "tls"})
-	route("/direct", jsonObject{"direct_response": jsonObject{"status": 418, "body": jsonObject{"inline_string": "teapot"}}})
+	route("/direct", jsonObject{
+		"direct_response": jsonObject{"status": 418, "body": jsonObject{"inline_string": "teapot"}},
+	})
 	route("/redirect", jsonObject{"redirect": jsonObject{"path_redirect": "/elsewhere"}})
 	added = append(added,
 		jsonObject{"name": "abort", "match": jsonObject{"prefix": "/abort"}, "route": jsonObject{"cluster": pod},
@@ -242,7 +252,8 @@ func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
 			panic(err)
 		}
 		source = jsonObject{
-			"path_config_source": jsonObject{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3",
+			"path_config_source": jsonObject{"path": file}, "initial_fetch_timeout": "0.1s",
+			"resource_api_version": "V3",
 		}
 	}
 	return jsonObject{"name": "envoy.filters.network.http_connection_manager", "typed_config": jsonObject{
@@ -250,7 +261,9 @@ func missingECDSConnectionManager(s *sidebyside.Side) jsonObject {
 		"stat_prefix": missingECDSService, "access_log": accessLoggers(s),
 		"route_config": jsonObject{"name": missingECDSService,
 			"virtual_hosts": []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": []any{
-				jsonObject{"name": "default", "match": jsonObject{"prefix": "/"}, "direct_response": jsonObject{"status": 200}}}}}},
+				jsonObject{
+					"name": "default", "match": jsonObject{"prefix": "/"}, "direct_response": jsonObject{"status": 200},
+				}}}}},
 		"http_filters": []any{
 			jsonObject{
 				"name": "extensions.istio.io/trafficextension/default.missing",
@@ -449,7 +462,9 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	operatorFixtures = readFixtures(t)
 	logFilters = readFilters(t)
 	wholeLogFormats = readLogFormats(t)
-	lab := sidebyside.Start(t, sidebyside.Options{EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET"})
+	lab := sidebyside.Start(t, sidebyside.Options{
+		EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET",
+	})
 	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
 	lab.ForEachSideParallel(func(s *sidebyside.Side) {
 		var mu sync.Mutex

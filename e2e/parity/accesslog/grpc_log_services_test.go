@@ -60,7 +60,8 @@ func grpcServiceLoggers() []any {
 	delete(otel, "filter_state_objects_to_log")
 	return []any{
 		jsonObject{"name": "http",
-			"typed_config": jsonObject{"@type": kind + "grpc.v3.HttpGrpcAccessLogConfig", "common_config": common("http"),
+			"typed_config": jsonObject{"@type": kind + "grpc.v3.HttpGrpcAccessLogConfig",
+				"common_config":                       common("http"),
 				"additional_request_headers_to_log":   []any{"X-Twice", "x-odd", "x-empty", "x-none", ":path"},
 				"additional_response_headers_to_log":  []any{":status", "Content-Type", "x-none"},
 				"additional_response_trailers_to_log": []any{"grpc-status", "x-none"}}},
@@ -81,8 +82,10 @@ func grpcServiceLoggers() []any {
 					jsonObject{"key": "none", "value": text("%REQ(x-none)%")},
 					jsonObject{"key": "metadata", "value": text("%METADATA(ROUTE:test:deep)%")},
 					jsonObject{
-						"key":   "list",
-						"value": jsonObject{"array_value": jsonObject{"values": []any{text("%PROTOCOL%"), text("plain")}}},
+						"key": "list",
+						"value": jsonObject{
+							"array_value": jsonObject{"values": []any{text("%PROTOCOL%"), text("plain")}},
+						},
 					},
 					jsonObject{
 						"key": "map", "value": jsonObject{
@@ -216,7 +219,9 @@ var varyingFieldPattern = regexp.MustCompile(
 
 // compareServices compares the entries that the two sides sent to their log
 // services.
-func compareLogServiceEntries(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareLogServiceEntries(
+	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
+) {
 	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
 	fields := func(s *sidebyside.Side, logger, name string) map[string]string {
 		v, _ := logServices.Load(s.Name)

@@ -262,7 +262,8 @@ func (f *operatorFixture) normalizedValue(
 		return logValueNormalizers["number"](v)
 	}
 	if f.normalizerName == "size" ||
-		f.normalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
+		f.normalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
+			strings.HasSuffix(f.format, "_SENT%") {
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)

@@ -47,12 +47,13 @@ func addRateLimitFilters(hcm jsonObject, pod any) []any {
 	}
 	for _, path := range []string{"/over-limit", "/limit-unknown", "/limit-hangs"} {
 		routes = append(routes,
-			jsonObject{"name": path, "match": jsonObject{"prefix": path}, "route": jsonObject{"cluster": pod, "rate_limits": []any{
-				jsonObject{
-					"actions": []any{
-						jsonObject{"request_headers": jsonObject{"header_name": ":path", "descriptor_key": "path"}},
-					},
-				}}}})
+			jsonObject{"name": path, "match": jsonObject{"prefix": path},
+				"route": jsonObject{"cluster": pod, "rate_limits": []any{
+					jsonObject{
+						"actions": []any{
+							jsonObject{"request_headers": jsonObject{"header_name": ":path", "descriptor_key": "path"}},
+						},
+					}}}})
 	}
 	return routes
 }

@@ -239,7 +239,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
 			lab.ForEachSide(func(s *sidebyside.Side) {
 				for v, client := range []*http.Client{
-					s.Client().HTTP(sidebyside.ServiceAuthority, false), s.Client().HTTP(sidebyside.ServiceAuthority, true),
+					s.Client().HTTP(sidebyside.ServiceAuthority, false),
+					s.Client().HTTP(sidebyside.ServiceAuthority, true),
 				} {
 					for _, request := range g.Requests {
 						o, err := sendRequest(client, request)

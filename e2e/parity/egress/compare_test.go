@@ -109,7 +109,9 @@ func TestSameAsEnvoy(t *testing.T) {
 				if c.Rewrite != "" {
 					action["host_rewrite_literal"] = c.Rewrite
 				}
-				routes = append(routes, jsonObject{"name": c.Name, "match": jsonObject{"path": "/" + c.Name}, "route": action})
+				routes = append(routes, jsonObject{
+					"name": c.Name, "match": jsonObject{"path": "/" + c.Name}, "route": action,
+				})
 			}
 			hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{
 				jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes},

@@ -109,10 +109,11 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 				"metadata": jsonObject{"filter_metadata": jsonObject{"plans": jsonObject{"plan": "gold"}}}}
 		}
 		hosts = append(hosts,
-			jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
-				route("special", jsonObject{
-					"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
-				}), route("plain", jsonObject{"prefix": "/"})}})
+			jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost,
+				"routes": []any{
+					route("special", jsonObject{
+						"prefix": "/", "headers": []any{jsonObject{"name": "x-special", "present_match": true}},
+					}), route("plain", jsonObject{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts

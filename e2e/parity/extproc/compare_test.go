@@ -67,7 +67,9 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 			"grpc_service": jsonObject{"envoy_grpc": jsonObject{"cluster_name": "processor"}},
 		}
 		if c.UseGoogleGRPC {
-			config["grpc_service"] = jsonObject{"google_grpc": jsonObject{"target_uri": address, "stat_prefix": "processor"}}
+			config["grpc_service"] = jsonObject{
+				"google_grpc": jsonObject{"target_uri": address, "stat_prefix": "processor"},
+			}
 		}
 		maps.Copy(config, c.Filter)
 		if config["message_timeout"] == nil {

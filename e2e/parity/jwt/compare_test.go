@@ -101,7 +101,8 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 			"value": jsonObject{"string_match": jsonObject{"exact": "admin"}}}
 		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
 			route("forged", jsonObject{
-				"prefix": "/", "headers": []any{jsonObject{"name": "x-sub", "string_match": jsonObject{"exact": "forged"}}},
+				"prefix":  "/",
+				"headers": []any{jsonObject{"name": "x-sub", "string_match": jsonObject{"exact": "forged"}}},
 			}),
 			route("admin", jsonObject{"prefix": "/", "dynamic_metadata": []any{admin}}),
 			route("plain", jsonObject{"prefix": "/"})}})
@@ -235,7 +236,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			for k, request := range c.Requests {
 				for v := range 4 {
 					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-					values, err := sendRequest(clients[v%2], caseHost(i), issuer.expandPlaceholders(t, request, tokens), id)
+					values, err := sendRequest(clients[v%2], caseHost(i),
+						issuer.expandPlaceholders(t, request, tokens), id)
 					if err != nil {
 						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 					}

@@ -109,9 +109,12 @@ func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase
 	hcm := sidebyside.ConnectionManager(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
-		any(jsonObject{"name": localFilter, "typed_config": jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": "local"}}),
+		any(jsonObject{
+			"name": localFilter, "typed_config": jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": "local"},
+		}),
 		any(jsonObject{"name": globalFilter,
-			"typed_config": jsonObject{"@type": globalRateLimitTypeURL, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
+			"typed_config": jsonObject{"@type": globalRateLimitTypeURL, "domain": "ok", "timeout": "10s",
+				"failure_mode_deny": true,
 				"rate_limit_service": jsonObject{
 					"transport_api_version": "V3",
 					"grpc_service": jsonObject{
@@ -131,7 +134,9 @@ func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase
 		}
 		perRoute := jsonObject{}
 		if c.Local != nil {
-			perRoute[localFilter] = mergeObjects(jsonObject{"@type": localRateLimitTypeURL, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
+			perRoute[localFilter] = mergeObjects(jsonObject{
+				"@type": localRateLimitTypeURL, "stat_prefix": fmt.Sprintf("case-%d", i),
+			}, c.Local)
 		}
 		if c.Global != nil {
 			perRoute[globalFilter] = mergeObjects(jsonObject{"@type": globalRateLimitTypeURL + "PerRoute"}, c.Global)

@@ -58,7 +58,9 @@ func (s *routingScenario) configure(r *testmesh.Resources) {
 			}
 			return jsonObject{"name": name, "match": match, "route": action, "request_headers_to_add": []any{
 				jsonObject{"header": jsonObject{"key": "x-route", "value": name}},
-				jsonObject{"header": jsonObject{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"}}}}
+				jsonObject{
+					"header": jsonObject{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"},
+				}}}
 		}
 		hosts = append(hosts, jsonObject{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
 			route("wanted", c.Match, c.Rewrite), route("other", jsonObject{"prefix": "/"}, "")}})
@@ -72,12 +74,15 @@ func (s *routingScenario) configure(r *testmesh.Resources) {
 		paths = append(paths, jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": p}}})
 	}
 	filters := hcm["http_filters"].([]any)
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(jsonObject{"name": "deny", "typed_config": jsonObject{
-		"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
-		"rules": jsonObject{
-			"action":   "DENY",
-			"policies": jsonObject{"paths": jsonObject{"permissions": paths, "principals": []any{jsonObject{"any": true}}}},
-		}}}))
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+		any(jsonObject{"name": "deny", "typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+			"rules": jsonObject{
+				"action": "DENY",
+				"policies": jsonObject{
+					"paths": jsonObject{"permissions": paths, "principals": []any{jsonObject{"any": true}}},
+				},
+			}}}))
 }
 
 // comparedHeaders lists the request headers that are compared at the backend.
@@ -135,7 +140,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
 			lab.ForEachSide(func(side *sidebyside.Side) {
 				clients := []*http.Client{
-					side.Client().HTTP(sidebyside.ServiceAuthority, false), side.Client().HTTP(sidebyside.ServiceAuthority, true),
+					side.Client().HTTP(sidebyside.ServiceAuthority, false),
+					side.Client().HTTP(sidebyside.ServiceAuthority, true),
 				}
 				for k, c := range s.Cases {
 					for _, request := range c.Requests {

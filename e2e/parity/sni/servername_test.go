@@ -70,7 +70,10 @@ var sniCases = []struct {
 	{"in capitals", clientHello("APP.example"), "closed", "passes", false, "app.example"},
 	{"another name", clientHello("other.example"), "passes", "closed", false, "other.example"},
 	{"no name", clientHello(""), "passes", "closed", false, "-"},
-	{"records of 40 bytes", splitIntoTLSRecords(clientHello("app.example"), 40), "closed", "passes", false, "app.example"},
+	{
+		"records of 40 bytes", splitIntoTLSRecords(clientHello("app.example"), 40), "closed", "passes",
+		false, "app.example",
+	},
 	{
 		"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes",
 		"closed", true, "app.example.",
@@ -173,15 +176,22 @@ func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string
 					"@type":                    "type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector",
 					"initial_read_buffer_size": 512}})
 		case o["@type"] == "type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC":
-			o["rules"] = jsonObject{"action": action, "policies": jsonObject{"ns[default]-policy[sni]-rule[0]": jsonObject{
-				"permissions": []any{jsonObject{"and_rules": jsonObject{"rules": []any{jsonObject{"or_rules": jsonObject{"rules": []any{
-					jsonObject{"requested_server_name": jsonObject{"exact": "app.example"}}}}}}}}},
-				"principals": []any{jsonObject{"and_ids": jsonObject{"ids": []any{jsonObject{"any": true}}}}}}}}
+			o["rules"] = jsonObject{"action": action,
+				"policies": jsonObject{"ns[default]-policy[sni]-rule[0]": jsonObject{
+					"permissions": []any{
+						jsonObject{
+							"and_rules": jsonObject{"rules": []any{jsonObject{"or_rules": jsonObject{"rules": []any{
+								jsonObject{"requested_server_name": jsonObject{"exact": "app.example"}}}}}}},
+						},
+					},
+					"principals": []any{jsonObject{"and_ids": jsonObject{"ids": []any{jsonObject{"any": true}}}}}}}}
 		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
 			o["access_log"] = []any{jsonObject{"name": "envoy.access_loggers.file", "typed_config": jsonObject{
-				"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-				"path":       filepath.Join(s.Dir, "log"),
-				"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": "%REQUESTED_SERVER_NAME%\n"}}}}}
+				"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
+				"path":  filepath.Join(s.Dir, "log"),
+				"log_format": jsonObject{
+					"text_format_source": jsonObject{"inline_string": "%REQUESTED_SERVER_NAME%\n"},
+				}}}}
 		}
 	})
 }

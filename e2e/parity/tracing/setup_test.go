@@ -87,7 +87,8 @@ const (
 func withHTTP2(cluster jsonObject) jsonObject {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	cluster["typed_extension_protocol_options"] = jsonObject{options: jsonObject{
-		"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}
+		"@type":                "type.googleapis.com/" + options,
+		"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}
 	return cluster
 }
 

@@ -45,16 +45,19 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(jsonObject{"name": "plugin", "typed_config": jsonObject{
-		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
-		"config": jsonObject{
-			"name": "plugin", "failure_policy": "FAIL_RELOAD",
-			"configuration": jsonObject{"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello"},
-			"vm_config": jsonObject{
-				"runtime": "envoy.wasm.runtime.v8", "code": jsonObject{"local": jsonObject{"filename": module}},
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+		any(jsonObject{"name": "plugin", "typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
+			"config": jsonObject{
+				"name": "plugin", "failure_policy": "FAIL_RELOAD",
+				"configuration": jsonObject{
+					"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello",
+				},
+				"vm_config": jsonObject{
+					"runtime": "envoy.wasm.runtime.v8", "code": jsonObject{"local": jsonObject{"filename": module}},
+				},
 			},
-		},
-	}}))
+		}}))
 }
 
 // serveCallout is the handler for the HTTP calls that plugins make.

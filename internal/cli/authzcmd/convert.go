@@ -59,8 +59,9 @@ the rules.`,
 	v.inputFlags.register(c)
 	v.targetFlags.register(c)
 	c.Flags().StringVar(&v.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
-	c.Flags().StringVarP(&v.outputFormat, "output", "o", "", "output format: json (default for filters) or yaml (default "+
-		"for policies)")
+	c.Flags().StringVarP(&v.outputFormat, "output", "o", "",
+		"output format: json (default for filters) or yaml (default "+
+			"for policies)")
 	complete.FlagValues(c, "output", "json", "yaml")
 	return c
 }

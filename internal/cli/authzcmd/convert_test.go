@@ -46,7 +46,8 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 			for _, p := range decompile.Policies(rbacFilters(&set.FilterChains[i])) {
 				policies++
 				if p.DecompileProblem != "" {
-					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name, p.DecompileProblem)
+					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name,
+						p.DecompileProblem)
 				}
 			}
 		}

@@ -88,7 +88,8 @@ invalid or a change could not be compared.`,
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
 	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
-	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultLimit, "maximum number of requests to generate per target")
+	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultLimit,
+		"maximum number of requests to generate per target")
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
 		"request comment)")
 	complete.FlagValues(c, "output", "text", "json", "markdown")
@@ -156,7 +157,9 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 				slices.ContainsFunc(sides[1-i], func(o manifest.InputVariant) bool { return o.Dir == other }) {
 				continue
 			}
-			one := inputFlags{files: []string{other}, namespace: r.namespace, manifestCache: r.manifestCache, quiet: true}
+			one := inputFlags{
+				files: []string{other}, namespace: r.namespace, manifestCache: r.manifestCache, quiet: true,
+			}
 			set, err := one.loadManifests(cmd)
 			if err != nil {
 				return err
@@ -342,7 +345,9 @@ func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 			case other[k.Digest] < 0:
 				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
 			case i == 1 &&
-				slices.ContainsFunc(edited, func(o istio.Object) bool { return set.SkippedInputAffects(&k.SkippedInput, o) }):
+				slices.ContainsFunc(edited, func(o istio.Object) bool {
+					return set.SkippedInputAffects(&k.SkippedInput, o)
+				}):
 				k.AffectsResult = !hasChanges(found)
 			default:
 				continue
@@ -379,9 +384,11 @@ func (r *diffRun) targetNames() ([]string, error) {
 	for _, o := range slices.Concat(parallelMap(r.manifestSets[:], proxypath.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedInputFor(r.manifestSets[0]).affectsResult() && !skippedInputFor(r.manifestSets[1]).affectsResult() {
+	if len(out) == 0 && !skippedInputFor(r.manifestSets[0]).affectsResult() &&
+		!skippedInputFor(r.manifestSets[1]).affectsResult() {
 		for _, set := range r.manifestSets {
-			if len(set.Policies) == 0 && (len(set.FilterChains) > 0 || len(r.manifestSets[0].Policies)+len(r.manifestSets[1].Policies) == 0) {
+			if len(set.Policies) == 0 &&
+				(len(set.FilterChains) > 0 || len(r.manifestSets[0].Policies)+len(r.manifestSets[1].Policies) == 0) {
 				return nil, noPoliciesError(set, "diff")
 			}
 		}
@@ -410,7 +417,8 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctPaths(r.manifestSets[0]), proxypath.ClientsWithDistinctPaths(r.manifestSets[1]))
+	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctPaths(r.manifestSets[0]),
+		proxypath.ClientsWithDistinctPaths(r.manifestSets[1]))
 	slices.Sort(r.extraClientIdentities)
 	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
 	var out []*targetDiff
@@ -533,7 +541,9 @@ func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Co
 		o.DefaultRequest.Port = o.Ports[0]
 	}
 	for i, set := range r.manifestSets {
-		sides[i] = policydiff.ComparisonSide{Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp)}
+		sides[i] = policydiff.ComparisonSide{
+			Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp),
+		}
 		sides[i].Options.SkipNameCheck = true
 	}
 	return sides, o

@@ -124,7 +124,8 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 				continue
 			}
 		}
-		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.SourceLocation{File: e.File, Line: e.Line},
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name,
+			manifest.SourceLocation{File: e.File, Line: e.Line},
 			e.describeEnforcers())
 		title = ""
 		e.setPitfallLineNumbers(set)

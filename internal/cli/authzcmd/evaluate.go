@@ -259,8 +259,9 @@ func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error
 		return true, nil
 	}
 	if rule, ok := jwtsim.RuleForIssuer(rules, claims["iss"]); ok && rule.CopiesClaimToHeader {
-		out.Notes = append(out.Notes, rule.DisplayName+" copies claims to headers; if a policy uses those headers, pass "+
-			"them with --header")
+		out.Notes = append(out.Notes,
+			rule.DisplayName+" copies claims to headers; if a policy uses those headers, pass "+
+				"them with --header")
 	}
 	q.Claims = claims
 	return false, nil

@@ -48,7 +48,9 @@ func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPa
 	if err != nil {
 		return nil, nil, err
 	}
-	options := proxypath.Options{TargetOptions: q.TargetOptions, Port: q.Port, Client: q.ClientIdentity, DefaultPodMode: pods}
+	options := proxypath.Options{
+		TargetOptions: q.TargetOptions, Port: q.Port, Client: q.ClientIdentity, DefaultPodMode: pods,
+	}
 	options.TCP = options.TCP || q.Query.TCP
 	judge := proxypath.Evaluator{Set: q.manifests}
 	plan, err := judge.Plan(options)
@@ -121,7 +123,8 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 		}
 		out = append(out, fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
 			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
-			strings.Join(r.Gateways, " or "), r.Name, r.SourceLocation, path, cmp.Or(host, "none"), gatewayResult.Decision))
+			strings.Join(r.Gateways, " or "), r.Name, r.SourceLocation, path, cmp.Or(host, "none"),
+			gatewayResult.Decision))
 	}
 	return out, nil
 }
@@ -131,7 +134,10 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 // all policies in the input, so that all errors are reported.
 func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{checkAtProxy: *q, proxy: p}
-	s := &evalContext{manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel, destinationPort: p.Port}
+	s := &evalContext{
+		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
+		destinationPort: p.Port,
+	}
 	policies := q.manifests.PoliciesFor(&p.Target.Target)
 	if first {
 		s.notes, s.requestedPort = slices.Clone(plan.Notes), plan.Port
@@ -187,7 +193,9 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
 			a.describeZtunnelDenial(p)
 		}
-		a.DecidedBy = &proxyInfo{Kind: p.Enforcer.String(), Name: p.Object.String(), Client: a.checkAtProxy.ClientIdentity}
+		a.DecidedBy = &proxyInfo{
+			Kind: p.Enforcer.String(), Name: p.Object.String(), Client: a.checkAtProxy.ClientIdentity,
+		}
 	}
 }
 
@@ -196,7 +204,8 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	a.ResponseCodeDetails = "connection closed due to policy rejection: allow policies exist, but none allowed"
 	if a.Policy != nil {
-		a.ResponseCodeDetails = "connection closed due to policy rejection: explicitly denied by: " + a.Policy.Namespace +
+		a.ResponseCodeDetails = "connection closed due to policy rejection: explicitly denied by: " +
+			a.Policy.Namespace +
 			"/" + a.Policy.Name
 	}
 	if p.WaypointIdentity != "" && !p.Target.TCP {
@@ -213,7 +222,10 @@ func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, err
 			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
 		},
 	}
-	s := &evalContext{manifests: q.manifests, target: &t, destinationPort: plan.Port, requestedPort: plan.Port, isTCP: q.TCP, notes: plan.Notes}
+	s := &evalContext{
+		manifests: q.manifests, target: &t, destinationPort: plan.Port, requestedPort: plan.Port, isTCP: q.TCP,
+		notes: plan.Notes,
+	}
 	if err := q.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}

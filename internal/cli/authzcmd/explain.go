@@ -40,7 +40,8 @@ denied, 2 on an error or if the input is not enough to decide.`,
 			if err := addExplanation(r, all); err != nil {
 				return err
 			}
-			return r.printAndExit(cmd, q.outputFormat, func(w io.Writer, r *checkResult) { writeExplanation(w, r, all) })
+			return r.printAndExit(cmd, q.outputFormat,
+				func(w io.Writer, r *checkResult) { writeExplanation(w, r, all) })
 		},
 	}
 	q.register(c)
@@ -116,7 +117,9 @@ func (o *proxyPathDecision) proxyResults() []proxyResult {
 	for _, a := range o.proxies {
 		p := proxyResult{Decision: a.Decision, Reason: a.Reason, Request: a.Request, Stages: a.Stages}
 		if a.proxy != nil {
-			p.Proxy = proxyInfo{Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.checkAtProxy.ClientIdentity}
+			p.Proxy = proxyInfo{
+				Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.checkAtProxy.ClientIdentity,
+			}
 		}
 		out = append(out, p)
 	}
@@ -132,7 +135,9 @@ func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []policySta
 		if e == nil {
 			return
 		}
-		r := policyStageResult{Action: actionName(set.Action()), Provider: in.Provider, DryRun: dry, Reached: in.Reached}
+		r := policyStageResult{
+			Action: actionName(set.Action()), Provider: in.Provider, DryRun: dry, Reached: in.Reached,
+		}
 		if dry && in.Provider != "" {
 			r.Action, r.DryRun = "CUSTOM", false
 		}

@@ -92,8 +92,9 @@ func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.InputVariant,
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	all, err := manifest.LoadVariants(in.files, manifest.Options{
-		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache, SkipUnreadableInput: true,
-		BuildOverlays: in.buildOverlays,
+		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
+		SkipUnreadableInput: true,
+		BuildOverlays:       in.buildOverlays,
 		Kustomize: func(dir string) ([]byte, error) {
 			b, err := kustomize.Build(dir)
 			if err != nil {
@@ -123,7 +124,9 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 	in.warnDuplicates(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
-		return slices.ContainsFunc(others, func(v manifest.InputVariant) bool { return v.Dir == dir && v.IsBuiltOverlay })
+		return slices.ContainsFunc(others, func(v manifest.InputVariant) bool {
+			return v.Dir == dir && v.IsBuiltOverlay
+		})
 	})
 	for i, dir := range unbuilt {
 		if i == maxListedItems && !in.verbose {

@@ -54,8 +54,9 @@ is invalid or has policies that could not be read.`,
 	r.inputFlags.register(c)
 	c.Flags().StringSliceVar(&r.disabledRules, "disable", nil, "comma-separated lint rules to turn off")
 	c.Flags().BoolVar(&r.showRules, "rules", false, "list the lint rules and exit")
-	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
-		"(workflow annotations) or gitlab (Code Quality)")
+	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text",
+		"output format: text, json, sarif (code scanning), github "+
+			"(workflow annotations) or gitlab (Code Quality)")
 	complete.FlagValues(c, "output", "text", "json", "sarif", "github", "gitlab")
 	var ids []string
 	for _, rule := range lint.Rules() {
@@ -130,7 +131,8 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	policies := 0
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
-		for _, f := range lint.Check(v.Set, lint.Options{DisabledRules: r.disabledRules, SeparateExamples: len(all) > 1}) {
+		for _, f := range lint.Check(v.Set,
+			lint.Options{DisabledRules: r.disabledRules, SeparateExamples: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)

@@ -55,10 +55,12 @@ func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 	var token string
 	for _, text := range []string{"secret", "\ufeffsecret\r\n", "\xff\xfes\x00e\x00c\x00r\x00e\x00t\x00"} {
 		token = "--bearer-token-file=" + tempFile(t, "token", text)
-		expectAuthzOutput(t, 2, `"warnings":["a store is down"]`, "observe", "-n", "shop", "--since", "1h", url, ca, token)
+		expectAuthzOutput(t, 2, `"warnings":["a store is down"]`, "observe", "-n", "shop", "--since",
+			"1h", url, ca, token)
 	}
 	mesh := tempFile(t, "mesh.yaml", waypointMeshYAML+allowOnlyWaypointYAML)
-	expectAuthzOutput(t, 2, `Prometheus warned "a store is down"`, "ready", "-f", mesh, "--stable-for", "1h", url, ca, token)
+	expectAuthzOutput(t, 2, `Prometheus warned "a store is down"`, "ready", "-f", mesh, "--stable-for",
+		"1h", url, ca, token)
 }
 
 func TestSuggestReadsObservedCalls(t *testing.T) {
@@ -116,7 +118,8 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 		policies := tempFile(t, "policies.yaml", expectAuthzOutput(t, 0, "", "suggest", "-f", input, log))
 		check := func(code int, target, port, client string) {
 			t.Helper()
-			expectAuthzOutput(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port", port, "--method",
+			expectAuthzOutput(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port",
+				port, "--method",
 				"POST", "--path", "/cart", "--source", "cluster.local/ns/shop/sa/"+client)
 		}
 		check(0, "Service/shop/cart", "80", "front")

@@ -87,10 +87,13 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	check := observe.ReadinessCheck{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
+	check := observe.ReadinessCheck{
+		Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs,
+	}
 	results, unprotected := check.Run(history)
 	if r.target != "" {
-		results, unprotected = slices.DeleteFunc(results, func(x observe.ReadinessResult) bool { return x.Target != r.target }),
+		results, unprotected = slices.DeleteFunc(results,
+			func(x observe.ReadinessResult) bool { return x.Target != r.target }),
 			nil
 	}
 	if len(results) == 0 {

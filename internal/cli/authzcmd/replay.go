@@ -77,8 +77,9 @@ if some are denied, changed or undecided, 2 on an error.`,
 	r.inputFlags.register(c)
 	r.targetFlags.register(c)
 	r.accessLogFlags.register(c)
-	c.Flags().StringArrayVar(&r.baselinePolicyFiles, "before", nil, "file or directory with the previous policies to compare "+
-		"against (repeatable)")
+	c.Flags().StringArrayVar(&r.baselinePolicyFiles, "before", nil,
+		"file or directory with the previous policies to compare "+
+			"against (repeatable)")
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
 	c.Flags().StringVar(&r.podsFlag, "pods", "", podsFlagHelp)
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
@@ -260,8 +261,9 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 			return cmp.Or(cmp.Compare(r.AllowedCountByRule[b], r.AllowedCountByRule[a]), cmp.Compare(a, b))
 		})
 		for _, rule := range by[:min(len(by), maxGroupsShown)] {
-			fmt.Fprintf(w, "%6d  %s\n", r.AllowedCountByRule[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
-				"is no ALLOW policy"))
+			fmt.Fprintf(w, "%6d  %s\n", r.AllowedCountByRule[rule],
+				cmp.Or(rule, "default: no DENY policy matches, and there "+
+					"is no ALLOW policy"))
 		}
 	}
 	r.writeDryRun(w)

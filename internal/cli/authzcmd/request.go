@@ -27,8 +27,9 @@ type requestFlags struct {
 
 func (r *requestFlags) register(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&r.ClientIdentity, "source", "", "client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
-		"without an identity)")
+	f.StringVar(&r.ClientIdentity, "source", "",
+		"client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
+			"without an identity)")
 	f.StringVar(&r.Method, "method", "GET", "HTTP method")
 	f.StringVar(&r.Path, "path", "/", "request path as the client sends it, including any query string")
 	f.StringVar(&r.Host, "host", "", "Host header (:authority), including any port")

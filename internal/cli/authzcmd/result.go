@@ -267,8 +267,9 @@ func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reas
 			continue
 		}
 		one := matchReason{
-			Attribute: reasontext.AttributeName(r.Attribute), ExpectedValue: reasontext.FormatExpected(r.Attribute, r.Wanted),
-			ActualValue: reasontext.FormatActual(r.Attribute, r.Got),
+			Attribute:     reasontext.AttributeName(r.Attribute),
+			ExpectedValue: reasontext.FormatExpected(r.Attribute, r.Wanted),
+			ActualValue:   reasontext.FormatActual(r.Attribute, r.Got),
 		}
 		if object := s.manifests.Policy(source.Namespace, source.Name); object != nil &&
 			source.Rule < len(object.Spec.GetRules()) {

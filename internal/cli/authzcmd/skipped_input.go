@@ -142,5 +142,6 @@ func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest
 		Policy: r.Policy, ClosestRule: r.ClosestRule, DecidedBy: r.DecidedBy,
 	}}
 	r.Decision, r.Reason = decisionDepends, "the decision depends on input that could not be read"
-	r.HTTPStatus, r.ResponseCodeDetails, r.Policy, r.ClosestRule, r.CustomPolicy, r.DecidedBy = 0, "", nil, nil, nil, nil
+	r.HTTPStatus, r.ResponseCodeDetails, r.Policy, r.ClosestRule, r.CustomPolicy, r.DecidedBy = 0, "",
+		nil, nil, nil, nil
 }

@@ -31,7 +31,8 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 		text, q := meshgen.RandomMesh(seed)
 		m := consistencyCase{t: t, seed: seed, dir: dir, meshYAML: text, request: q, portIsKnown: true}
 		m.meshFile = m.writeInput("mesh.yaml", text)
-		check, code := runForCheckResult(t, append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
+		check, code := runForCheckResult(t,
+			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
 		if code == exitError && check.Decision == "" {
 			// check cannot evaluate this request, for example because its
 			// target is unclear.
@@ -240,7 +241,8 @@ func (m *consistencyCase) verifyDiff() bool {
 		return false
 	}
 	before := m.writeInput("before.yaml", m.meshYAML[:cut])
-	previous, _ := runForCheckResult(m.t, append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.request)...))
+	previous, _ := runForCheckResult(m.t,
+		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.request)...))
 	if previous.Decision == "" {
 		return false // without the policy, the target is unknown
 	}

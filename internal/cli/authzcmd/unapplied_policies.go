@@ -89,7 +89,9 @@ func unappliedPolicyNotes(all []proxyPathDecision) []string {
 		}
 	}
 	noneApplies := !slices.ContainsFunc(all, func(o proxyPathDecision) bool {
-		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool { return len(a.checkAtProxy.evalCtx.authzChain) > 0 })
+		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
+			return len(a.checkAtProxy.evalCtx.authzChain) > 0
+		})
 	})
 	if others > 0 && noneApplies {
 		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)",

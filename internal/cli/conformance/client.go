@@ -125,7 +125,8 @@ const deniedBody = "RBAC: access denied"
 // isPolicyDenial reports whether a policy denied the request. A 403 from the
 // application behind the waypoint does not count as a denial.
 func (a *waypointResponse) isPolicyDenial() bool {
-	return a.status == http.StatusForbidden && !a.fromUpstream && (a.isHEAD || strings.HasPrefix(a.bodyPrefix, deniedBody))
+	return a.status == http.StatusForbidden && !a.fromUpstream &&
+		(a.isHEAD || strings.HasPrefix(a.bodyPrefix, deniedBody))
 }
 
 // isRejectedBeforePolicy reports whether the waypoint rejected the request as

@@ -66,7 +66,9 @@ var configResourceKinds = []string{
 // Configuration returns the Kubernetes objects, as JSON, that determine the
 // policies that a waypoint in namespace must enforce. The notes describe
 // resources that could not be read.
-func (c *Cluster) ReadPolicyObjects(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
+func (c *Cluster) ReadPolicyObjects(
+	ctx context.Context, namespace string,
+) (objects [][]byte, notes []string, err error) {
 	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
 		if err != nil {

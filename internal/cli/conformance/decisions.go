@@ -126,8 +126,9 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 			r.recordDenial()
 		}
 		if r.Outcome == Agrees && reported != nil && r.MatchingPolicy != "" && reported.Policy != r.MatchingPolicy {
-			r.Outcome, r.Explanation = Differs, fmt.Sprintf("the decision is correct, but it should have been made by %s and "+
-				"the waypoint reports %s", r.MatchingPolicy, cmp.Or(reported.Policy, "no policy"))
+			r.Outcome, r.Explanation = Differs,
+				fmt.Sprintf("the decision is correct, but it should have been made by %s and "+
+					"the waypoint reports %s", r.MatchingPolicy, cmp.Or(reported.Policy, "no policy"))
 		}
 	}
 }

@@ -245,7 +245,9 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 // generateRequests returns the candidate requests for the given ports of a
 // Service. They are TCP connections if as.TCP is set, and HTTP requests
 // otherwise. Requests that cannot be sent are recorded in p.Omissions.
-func (p *Plan) generateRequests(j *servicePlanner, policyTarget istio.Target, ports []uint16) ([]candidateRequest, error) {
+func (p *Plan) generateRequests(
+	j *servicePlanner, policyTarget istio.Target, ports []uint16,
+) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
@@ -400,7 +402,8 @@ func (j *servicePlanner) useExistingAccount(d candidateRequest) (policyTarget ca
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
-		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" && policyTarget.decisionKey == d.decisionKey &&
+		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
+			policyTarget.decisionKey == d.decisionKey &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""
 		}

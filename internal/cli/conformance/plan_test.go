@@ -39,7 +39,8 @@ spec:
 
 func mustPlan(t *testing.T, o Options) *Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}},
+		manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +58,9 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	p := mustPlan(t, Options{})
 	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
 		if len(p.Requests) != 0 ||
-			!slices.ContainsFunc(p.Omissions, func(l OmittedRequests) bool { return strings.Contains(l.Reason, reason) }) {
+			!slices.ContainsFunc(p.Omissions, func(l OmittedRequests) bool {
+				return strings.Contains(l.Reason, reason)
+			}) {
 			t.Errorf("%d requests; left out: %v", len(p.Requests), p.Omissions)
 		}
 	}

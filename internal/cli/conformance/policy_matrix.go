@@ -123,6 +123,7 @@ spec:
   action: DENY
   rules:
   - %[4]s
-`, MatrixNamePrefix, namespace, gateway, conditionRule("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
+`, MatrixNamePrefix, namespace, gateway,
+		conditionRule("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
 	return out.String()
 }

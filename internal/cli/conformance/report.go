@@ -165,7 +165,9 @@ func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 			Class: r.Service + " " + r.Policy,
 			Name:  fmt.Sprintf("%s: %s [%s]", decisionName(r.ExpectAllowed), r.Description, r.ID),
 		}
-		msg := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", decisionName(r.ExpectAllowed), r.Reason, r.Explanation)}
+		msg := &junitMessage{
+			fmt.Sprintf("expected %s, because %s; %s", decisionName(r.ExpectAllowed), r.Reason, r.Explanation),
+		}
 		switch r.Outcome {
 		case Differs:
 			c.Failure = msg

@@ -147,8 +147,9 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 		case hasEndpoint[r.Address]:
 			r.recordDenial()
 		default:
-			r.Outcome, r.Explanation = NotTried, "the waypoint resets every connection to this port, which also happens when "+
-				"the Service has no endpoints"
+			r.Outcome, r.Explanation = NotTried,
+				"the waypoint resets every connection to this port, which also happens when "+
+					"the Service has no endpoints"
 		}
 	}
 }

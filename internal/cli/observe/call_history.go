@@ -269,7 +269,8 @@ func (h *CallHistory) computeCallsAndGaps() {
 	for e, c := range h.edges {
 		scraped.add(c.stepsWithCalls)
 		h.Calls = append(h.Calls, traffic.ObservedCall{
-			CallEdge: e, Denied: c.anyDenied && !c.anyAllowed, Count: int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
+			CallEdge: e, Denied: c.anyDenied && !c.anyAllowed,
+			Count:     int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
 			FirstSeen: h.stepEnd(slices.Index(c.stepsWithCalls, true)),
 		})
 	}

@@ -110,7 +110,9 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 	get := func(o istio.Object) *callDestination {
 		name := manifest.ObjectName(o)
 		if subjects[name] == nil {
-			subjects[name] = &callDestination{ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}}, object: o}
+			subjects[name] = &callDestination{
+				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}}, object: o,
+			}
 		}
 		return subjects[name]
 	}
@@ -166,8 +168,9 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.Policies.Set
 	plan, err := proxypath.Find(set, proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, DefaultPodMode: c.Policies.DefaultPodMode,
-		SkipNameCheck: true,
+		TargetOptions:  manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
+		DefaultPodMode: c.Policies.DefaultPodMode,
+		SkipNameCheck:  true,
 	})
 	if err != nil {
 		return nil, err
@@ -286,7 +289,8 @@ func (c *ReadinessCheck) checkCronJobs(s *callDestination, jobs []manifest.CronJ
 	policies.TargetOptions.TargetName = s.Target
 	for _, job := range jobs {
 		call := traffic.ObservedCall{
-			CallEdge: traffic.CallEdge{ClientIdentity: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1,
+			CallEdge: traffic.CallEdge{ClientIdentity: policies.Set.Principal(job.Namespace, job.ServiceAccount)},
+			Count:    1,
 		}
 		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
 			s.addReason("cronjob",

@@ -104,7 +104,8 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	}
 	r := &Result{}
 	for _, n := range report.Notes {
-		if i := slices.IndexFunc(r.HarmlessDifferences, func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
+		if i := slices.IndexFunc(r.HarmlessDifferences,
+			func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
 			r.HarmlessDifferences[i].AffectedPartCount++
 			continue
 		}

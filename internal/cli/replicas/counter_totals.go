@@ -150,12 +150,14 @@ func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 func (t *counterTotals) snapshot() *admin.TopSnapshot {
 	out := &admin.TopSnapshot{
 		CountingSince: t.startTime, Routes: []metrics.RouteCounts{}, Policies: []admin.PolicyDecisionCount{},
-		Failures: slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failures)), CauseDescriptions: maps.Clone(t.causes),
+		Failures:          slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failures)),
+		CauseDescriptions: maps.Clone(t.causes),
 	}
 	for key, total := range t.routes {
 		r := metrics.RouteCounts{RouteKey: key, Requests: total.requests, Errors: total.errors, Denied: total.denied}
 		for _, bound := range slices.Sorted(maps.Keys(total.durationHistogram)) {
-			r.Durations = append(r.Durations, metrics.DurationCount{Micros: bound, Count: total.durationHistogram[bound]})
+			r.Durations = append(r.Durations,
+				metrics.DurationCount{Micros: bound, Count: total.durationHistogram[bound]})
 		}
 		out.Routes = append(out.Routes, r)
 	}

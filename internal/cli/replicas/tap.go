@@ -50,7 +50,8 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLi
 			case reported == nil && len(results) < len(active): // Some streams are still opening.
 			case reported == nil && coverage.CoveredCount == 0:
 				return errors.New("cannot tap any replica: " + coverage.String())
-			case reported == nil || reported.CoveredCount != coverage.CoveredCount || reported.TotalCount != coverage.TotalCount:
+			case reported == nil || reported.CoveredCount != coverage.CoveredCount ||
+				reported.TotalCount != coverage.TotalCount:
 				reported = coverage
 				report(coverage)
 			}

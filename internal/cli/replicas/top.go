@@ -17,7 +17,9 @@ import (
 func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
-	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error { return s.sampleReplica(ctx, r, tunnel) })
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+		return s.sampleReplica(ctx, r, tunnel)
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.totals.snapshot()

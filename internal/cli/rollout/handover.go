@@ -28,7 +28,9 @@ type waypointHandover struct {
 // addService plans the steps that send percent of the connections of Service s
 // to the waypoint to. It returns the Service as it will be after the handover,
 // when only the final labels remain to be set.
-func (h *waypointHandover) addService(f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int) (*kubeObject, error) {
+func (h *waypointHandover) addService(
+	f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int,
+) (*kubeObject, error) {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
 	rest := f.fallbackWaypoint(s, newWaypoint)

@@ -70,7 +70,8 @@ func (f *NamespaceState) retargetPolicies(
 		case old == waypointRef{} || old == newWaypoint:
 		case old.namespace != newWaypoint.namespace:
 			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
-				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, newWaypoint.namespace,
+				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace,
+				newWaypoint.namespace,
 				waypointNamespaceLabel)
 		case !slices.Contains(oldWaypoints, old.name):
 			oldWaypoints = append(oldWaypoints, old.name)
@@ -92,10 +93,13 @@ func (f *NamespaceState) retargetPolicies(
 			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue
 		}
-		refs := append(p.targetRefs(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: newWaypoint.name})
+		refs := append(p.targetRefs(), targetRef{
+			Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: newWaypoint.name,
+		})
 		if len(refs) > maxTargetRefs {
 			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d "+
-				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, newWaypoint.name, maxTargetRefs)
+				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name,
+				newWaypoint.name, maxTargetRefs)
 		}
 		spec := jsonObject{"targetRefs": refs}
 		if p.Spec.TargetRef != nil {

@@ -156,7 +156,8 @@ func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypoi
 		if err != nil {
 			return nil, err
 		}
-		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) && shiftsTrafficBack(s, newWaypoint, percent) {
+		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
+			shiftsTrafficBack(s, newWaypoint, percent) {
 			first = slices.Insert(first, 0, f.awaitFallbackStep(rest))
 		}
 		for _, step := range first {
@@ -284,7 +285,8 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
-		notes, steps = append(notes, more...), append(steps, f.awaitImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
+		notes, steps = append(notes, more...),
+			append(steps, f.awaitImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
 	}
 	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
 	return append(steps, sent...), notes, err

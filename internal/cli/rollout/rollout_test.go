@@ -289,7 +289,9 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 func TestGatewayGetsRevisionLabel(t *testing.T) {
 	f := shopState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
-	for want, o := range map[string]Options{"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"}} {
+	for want, o := range map[string]Options{
+		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
+	} {
 		o.Account, o.For = "cart", "service"
 		steps, _, err := Apply(f, o)
 		if err != nil || !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Stdin, want) }) {

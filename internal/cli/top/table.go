@@ -21,7 +21,8 @@ func (w *Window) Table(rows int) string {
 	if requests > denied {
 		fraction = float64(errors) / float64(requests-denied)
 	}
-	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node), w.EndTime.Format(time.TimeOnly),
+	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node),
+		w.EndTime.Format(time.TimeOnly),
 		formatRate(w.perSecond(requests)), formatPercent(fraction), formatRate(w.perSecond(denied)))
 	if w.Replicas != nil {
 		fmt.Fprintf(&b, "  %s", w.Replicas)
@@ -75,7 +76,8 @@ func (w *Window) Table(rows int) string {
 			break
 		}
 		f := &w.Failures[i]
-		line(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.FailureCount.Count, 10), f.Cause.String()+": "+f.Reason)
+		line(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.FailureCount.Count, 10),
+			f.Cause.String()+": "+f.Reason)
 	}
 	_ = t.Flush() // writing to a buffer cannot fail
 	return b.String()

@@ -65,7 +65,8 @@ type FailureStats struct {
 // and to. A counter that was reset in between is counted from zero.
 func NewWindow(from, to *admin.TopSnapshot) Window {
 	w := Window{
-		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(), Routes: []RouteStats{},
+		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
+		Routes:   []RouteStats{},
 		Policies: []PolicyStats{},
 	}
 	w.Replicas = to.Replicas
@@ -119,7 +120,9 @@ func (w *Window) setFailures(from, to *admin.TopSnapshot) {
 		f.FailuresPerSecond = w.perSecond(f.FailuresInWindow)
 		w.Failures = append(w.Failures, f)
 	}
-	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int { return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow) })
+	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int {
+		return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow)
+	})
 }
 
 func (w *Window) setPolicies(from, to *admin.TopSnapshot) {

@@ -65,7 +65,8 @@ func (b *xdsBuilder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv
 		b.recordError(existing.UnmarshalTo(options))
 	}
 	options.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
-		IdleTimeout: http.GetIdleTimeout(), MaxRequestsPerConnection: uint32IfPositive(http.GetMaxRequestsPerConnection()),
+		IdleTimeout:              http.GetIdleTimeout(),
+		MaxRequestsPerConnection: uint32IfPositive(http.GetMaxRequestsPerConnection()),
 	}
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(options)}
 }

@@ -98,7 +98,8 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 
 // checkTrafficPolicy warns about the settings that the demo does not simulate.
 func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy *networkingv1.TrafficPolicy) {
-	r.skipUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls", "portLevelSettings")
+	r.skipUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls",
+		"portLevelSettings")
 	r.checkPolicySettings(d, path, policy)
 	for i, settings := range policy.GetPortLevelSettings() {
 		r.checkPolicySettings(d, fmt.Sprintf("%s.portLevelSettings[%d]", path, i), settings)

@@ -157,7 +157,9 @@ func (r *meshReader) load(files []File) (*Mesh, error) {
 
 // parseFiles returns the objects in files, and the files that contain any. As
 // with kubectl apply, a later definition of an object replaces an earlier one.
-func (r *meshReader) parseFiles(files []File) (documents []*manifestDocument, sources []manifest.SourceFile, errs []error) {
+func (r *meshReader) parseFiles(
+	files []File,
+) (documents []*manifestDocument, sources []manifest.SourceFile, errs []error) {
 	positions := map[string]int{}
 	for i := range files {
 		f := &files[i]

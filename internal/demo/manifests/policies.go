@@ -76,7 +76,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
-			if t := ztunnelTarget(pod); pod.UsesHBONE && (p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
+			if t := ztunnelTarget(pod); pod.UsesHBONE &&
+				(p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
 				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
 				targets = []istio.Target{t}
 				break
@@ -154,7 +155,9 @@ func (r *meshReader) compileZtunnelPolicies() error {
 // Allows reports whether ztunnel accepts a connection to port of the pod from a
 // peer with the given SPIFFE ID and address.
 func (p *Pod) Allows(principal string, source netip.Addr, port uint16) bool {
-	q := query.Query{TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port}
+	q := query.Query{
+		TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,
+	}
 	request, err := q.ToAuthzRequest(pathnorm.Base)
 	return err == nil && !slices.ContainsFunc(p.ztunnelRules, func(s authz.Stage) bool {
 		return s.Enforced != nil && !s.Enforced.Decide(request).Allowed

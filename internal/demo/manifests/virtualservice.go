@@ -73,7 +73,8 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 	if in.GetDelegate() != nil {
 		return out, d.Errorf(path+".delegate", cannotSkipMessage)
 	}
-	r.skipUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers",
+	r.skipUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout",
+		"retries", "headers",
 		"fault", "directResponse")
 	r.skipUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	r.skipUnsupportedFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")

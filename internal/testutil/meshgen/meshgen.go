@@ -44,7 +44,9 @@ const (
 func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
-		t := teamNamespace{name: fmt.Sprintf("team-%04d", i), number: i, hasChangedRule: o.ChangeOneRule && i == 0, varied: o.Varied}
+		t := teamNamespace{
+			name: fmt.Sprintf("team-%04d", i), number: i, hasChangedRule: o.ChangeOneRule && i == 0, varied: o.Varied,
+		}
 		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
 		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
 		files[t.name+"/policies.yaml"] = t.policiesYAML()

@@ -96,7 +96,8 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
 		g.minRTT = g.drainQuantile()
 		g.measuringMinRTT, g.limit, g.nextUpdate = false, g.savedLimit, now.Add(g.updateInterval)
-		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval + time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
+		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
+			time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
 	}
 	g.runDueUpdates(now)
 }

@@ -84,7 +84,8 @@ func compile(
 		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
 		maxRejectionProbability: defaultMaxRejectionProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
 		recentOutcomes: slidingWindow{
-			window: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second), time.Second),
+			window: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second),
+				time.Second),
 		},
 		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"),
 		failed: stats.EnvoyCounter(base + "rq_failure"),

@@ -72,7 +72,8 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	if !header.ValidToken(f.trailerPrefix) {
 		return nil, fmt.Errorf("decompressor_library: name %q cannot be part of a trailer name", libraryName)
 	}
-	f.advertiseEncoding = f.response.enabled && xdsvalue.ValueOr(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
+	f.advertiseEncoding = f.response.enabled &&
+		xdsvalue.ValueOr(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
 	return f, nil
 }
 

@@ -64,7 +64,8 @@ func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 			if l.Encoding == "br" && l.Open != nil {
 				return decoderLibrary{
 					encoding: l.Encoding, statName: l.StatName, open: l.Open,
-					maxRatio: defaultMaxInflateRatio, chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
+					maxRatio:  defaultMaxInflateRatio,
+					chunkSize: uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 				}, c.Validate()
 			}
 		}

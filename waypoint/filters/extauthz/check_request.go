@@ -92,7 +92,8 @@ func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
 // shouldSendHeader reports whether the named header is sent to the service. If
 // always is true, the header is sent unless it is explicitly disallowed.
 func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
-	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) && (a.allowAllHeaders || always || a.allowedHeaders.Match(name))
+	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) &&
+		(a.allowAllHeaders || always || a.allowedHeaders.Match(name))
 }
 
 // buildCheckRequest returns the CheckRequest that describes the request x to a

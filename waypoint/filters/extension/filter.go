@@ -106,7 +106,9 @@ type recoveredPanic struct {
 
 // isAbort reports whether the panic is [http.ErrAbortHandler], with which
 // net/http handlers abort a request without a response.
-func (m *recoveredPanic) isAbort() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // only this exact value
+func (m *recoveredPanic) isAbort() bool {
+	return m.value == http.ErrAbortHandler
+} //nolint:errorlint // only this exact value
 
 func (p *baseFilter) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))

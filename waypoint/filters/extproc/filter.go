@@ -117,7 +117,8 @@ type httpFilter struct {
 func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
 		Deps: o, Named: name, maxTimeout: c.GetMaxMessageTimeout().AsDuration(),
-		errorStatus: http.StatusInternalServerError, sendBodyWithoutWaiting: c.GetSendBodyWithoutWaitingForHeaderResponse(),
+		errorStatus:              http.StatusInternalServerError,
+		sendBodyWithoutWaiting:   c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observeOnly:              c.GetObservabilityMode(),
 		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(),
 		allowModeOverride:    c.GetAllowModeOverride(),

@@ -185,7 +185,8 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 		}
 		// The processor may override the body mode before it responds to the
 		// headers.
-		if sentBytes := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || sentBytes || !c.mode[s].isDuplex() {
+		if sentBytes := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || sentBytes ||
+			!c.mode[s].isDuplex() {
 			return nil, spuriousMessageError(
 				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}

@@ -61,7 +61,9 @@ const maxQueuedChunkBytes = 256 << 10
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
 func (c *session) newStreamedBody(s direction) *streamedBody {
-	f := &streamedBody{session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.NewReservation()}
+	f := &streamedBody{
+		session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.NewReservation(),
+	}
 	c.x.OnEnd(f.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
 	// accepted the upgrade, so the first Read starts sendLoop in that case.

@@ -42,7 +42,9 @@ type codec struct {
 func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) codec {
 	p, types := c.GetPrintOptions(), dynamicpb.NewTypes(files)
 	return codec{
-		unmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxMessageDepth},
+		unmarshalOptions: protojson.UnmarshalOptions{
+			DiscardUnknown: true, Resolver: types, RecursionLimit: maxMessageDepth,
+		},
 		marshalOptions: protojson.MarshalOptions{
 			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(),
 			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,

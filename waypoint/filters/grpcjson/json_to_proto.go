@@ -247,7 +247,9 @@ func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value
 
 // encodeBatches encodes the items of the list or map field f, several at a
 // time.
-func (e *jsonToProtoConverter) encodeBatches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
+func (e *jsonToProtoConverter) encodeBatches(
+	f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte,
+) error {
 	batch := []byte{opening}
 	flush := func() error {
 		if len(batch) == 1 {

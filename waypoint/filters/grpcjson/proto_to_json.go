@@ -96,7 +96,9 @@ func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.
 
 // convert converts the encoded message wire of type d to JSON in one step. It
 // temporarily reserves costPerByte bytes of memory for each byte of input.
-func (p *protoToJSONConverter) convertMessage(d protoreflect.MessageDescriptor, wire []byte, costPerByte int) (text []byte, _ error) {
+func (p *protoToJSONConverter) convertMessage(
+	d protoreflect.MessageDescriptor, wire []byte, costPerByte int,
+) (text []byte, _ error) {
 	err := withReservedMemory(p.memory, costPerByte*len(wire), func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {

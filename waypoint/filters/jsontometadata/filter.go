@@ -83,8 +83,10 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 	}
 	s := &ruleSet{
 		contentTypes: c.GetAllowContentTypes(), allowEmptyContentType: c.GetAllowEmptyContentType(),
-		successCount: stats.EnvoyCounter(base + "success"), contentTypeMismatches: stats.EnvoyCounter(base + "mismatched_content_type"),
-		noBodyCount: stats.EnvoyCounter(base + "no_body"), invalidJSONCount: stats.EnvoyCounter(base + "invalid_json_body"),
+		successCount:          stats.EnvoyCounter(base + "success"),
+		contentTypeMismatches: stats.EnvoyCounter(base + "mismatched_content_type"),
+		noBodyCount:           stats.EnvoyCounter(base + "no_body"),
+		invalidJSONCount:      stats.EnvoyCounter(base + "invalid_json_body"),
 	}
 	if len(s.contentTypes) == 0 {
 		s.contentTypes = []string{"application/json"}

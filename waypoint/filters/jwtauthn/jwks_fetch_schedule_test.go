@@ -216,7 +216,8 @@ func TestJWKSEndpointFailure(t *testing.T) {
 			if p := s.outages.Problems(); len(p) != 0 {
 				t.Errorf("afterwards: problems %+v", p)
 			}
-			checkCounters(t, s.stats, "allowed 1, denied 2, jwks_fetch_success 1, jwks_fetch_failed 1, jwt_cache_miss 3")
+			checkCounters(t, s.stats,
+				"allowed 1, denied 2, jwks_fetch_success 1, jwks_fetch_failed 1, jwt_cache_miss 3")
 		})
 	}
 }
@@ -295,7 +296,8 @@ func TestFetchRetryBackoff(t *testing.T) {
 	})
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
-		checkFilterOutcome(t, s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
+		checkFilterOutcome(t,
+			s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
 			fetchFailedOutcome)
 		if took := time.Since(s.startTime); took != 5*time.Second {
 			t.Errorf("it took %v", took)

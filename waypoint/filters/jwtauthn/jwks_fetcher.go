@@ -124,7 +124,9 @@ var errNoKeys = errors.New("JWKS is not available")
 // newerKeys returns a key set that is newer than stale, which lacks the key for
 // a token. It fetches the keys again if they are at least unknownKeyRefetchAge
 // old. It returns nil if there is no newer set.
-func (r *jwksFetcher) refetchKeys(x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters) (*keySet, error) {
+func (r *jwksFetcher) refetchKeys(
+	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,
+) (*keySet, error) {
 	l := r.latestJWKS.Load()
 	if l.keys == stale && now.Sub(l.fetchedAt) >= unknownKeyRefetchAge {
 		if err := r.waitForFetch(x, r.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {

@@ -131,7 +131,9 @@ type verifiedToken struct {
 // verifyToken verifies the token f from the request of c, using the token cache
 // if possible. If wanted is non-nil, it replaces the provider's audiences. The
 // returned token is nil unless the status is statusValid.
-func (p *provider) verifyToken(c *requestVerification, f *extractedToken, audiences audienceList) (*verifiedToken, verifyStatus) {
+func (p *provider) verifyToken(
+	c *requestVerification, f *extractedToken, audiences audienceList,
+) (*verifiedToken, verifyStatus) {
 	a := c.filter.shared.tokenCache.get(p.id, f.raw)
 	c.filter.counters.recordCacheLookup(a != nil)
 	var t *parsedToken

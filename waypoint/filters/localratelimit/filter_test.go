@@ -184,7 +184,8 @@ func TestCustomLocalReply(t *testing.T) {
 	if code, ok := x.TakeReply().GRPCStatus.Code(); !ok || code != 8 {
 		t.Errorf("gRPC status %d", code)
 	}
-	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`), defaultRequest),
+	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`),
+		defaultRequest),
 		// A status below 400 is ignored. The new filter shares the empty
 		// bucket.
 		"429")
@@ -250,7 +251,8 @@ func TestBucketsSurvivePush(t *testing.T) {
 	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON + `,"status":{"code":503}`)
 	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
 	w.expectEqual(sendRequests(1, f2, defaultRequest)+" "+sendRequests(1, f2, onRoute), "503 429")
-	w.expectEqual(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforcedJSON),
+	w.expectEqual(sendRequests(1,
+		w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforcedJSON),
 		defaultRequest), "200")
 	runtime.KeepAlive(f) // the old config stays active during a push
 

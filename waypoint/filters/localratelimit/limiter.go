@@ -246,7 +246,9 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	if len(matches) == 0 {
 		return l.takeDefaultToken(limitDecision{}, now)
 	}
-	slices.SortStableFunc(matches, func(a, b bucketMatch) int { return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond) })
+	slices.SortStableFunc(matches, func(a, b bucketMatch) int {
+		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
+	})
 	passed := limitDecision{bucket: matches[0].bucket, headerMode: matches[0].headerMode}
 	for _, m := range matches {
 		if m.take(m.hits, now) {

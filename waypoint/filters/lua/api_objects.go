@@ -142,7 +142,9 @@ func handleMethods() vm.Library {
 			c := receiverCall(t)
 			if c.headers.Meta == nil {
 				c.headerView.call = c
-				c.headers = vm.Userdata{Data: &c.headerView, Meta: c.state.metatableFor(headersClass), Size: scriptCallSize}
+				c.headers = vm.Userdata{
+					Data: &c.headerView, Meta: c.state.metatableFor(headersClass), Size: scriptCallSize,
+				}
 			}
 			return t.Return(c.headers.Value())
 		},

@@ -39,7 +39,8 @@ func importPublicKey(t *vm.Thread) int {
 			imported.key, imported.size = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, receiverCall(t).state.metatableFor(publicKeyClass), 256+imported.size).Value())
+	return t.Return(t.NewUserdata(imported, receiverCall(t).state.metatableFor(publicKeyClass),
+		256+imported.size).Value())
 }
 
 // keyMethods returns the methods of an imported public key. The only method is

@@ -148,7 +148,8 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 		defer f.streamDoneCalls.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q, &servicev3.RateLimitResponse{}, nil))
+		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q,
+			&servicev3.RateLimitResponse{}, nil))
 	}()
 }
 

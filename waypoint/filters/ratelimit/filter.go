@@ -228,8 +228,9 @@ func (f *httpFilter) replyOverLimit(
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
 	return x.Reply(filter.Reply{
-		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()), Details: "request_rate_limited",
-		Flag: telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
+		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()),
+		Details: "request_rate_limited",
+		Flag:    telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
 	})
 }
 

@@ -25,7 +25,9 @@ import (
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
-		return &httpFilter{Named: name, chainMetrics: chain, NoteList: notes, streams: streamTracker{chainMetrics: chain}}, nil
+		return &httpFilter{
+			Named: name, chainMetrics: chain, NoteList: notes, streams: streamTracker{chainMetrics: chain},
+		}, nil
 	})
 }
 
@@ -33,7 +35,9 @@ func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
 		chain, notes := mesh.Chain(c)
-		return &networkFilter{Named: name, chainMetrics: chain, NoteList: notes, sessions: map[sessionKey]*tcpSessionMetrics{}}, nil
+		return &networkFilter{
+			Named: name, chainMetrics: chain, NoteList: notes, sessions: map[sessionKey]*tcpSessionMetrics{},
+		}, nil
 	})
 }
 

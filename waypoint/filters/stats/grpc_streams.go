@@ -204,6 +204,7 @@ func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 		return
 	}
 	s.labelRecord.Duration = telemetry.MillisOf(now.Sub(s.labelRecord.Start))
-	t.chainMetrics.ObserveMessages(&s.labelRecord, s.labelValues, requests-s.reportedRequests, responses-s.reportedResponses)
+	t.chainMetrics.ObserveMessages(&s.labelRecord, s.labelValues, requests-s.reportedRequests,
+		responses-s.reportedResponses)
 	s.reportedRequests, s.reportedResponses = requests, responses
 }

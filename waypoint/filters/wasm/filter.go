@@ -101,15 +101,18 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c), func(s *pluginStartup) (filter.HTTP, error) {
-		p, err := newPlugin(h, got.module, displayName(name, c), c)
-		if err != nil {
-			return nil, err
-		}
-		f := &httpFilter{Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l}
-		runtime.AddCleanup(f, (*plugin).shutDown, p)
-		return f, nil
-	})
+	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c),
+		func(s *pluginStartup) (filter.HTTP, error) {
+			p, err := newPlugin(h, got.module, displayName(name, c), c)
+			if err != nil {
+				return nil, err
+			}
+			f := &httpFilter{
+				Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l,
+			}
+			runtime.AddCleanup(f, (*plugin).shutDown, p)
+			return f, nil
+		})
 	if running, ok := f.(*httpFilter); ok {
 		return h.filters.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}

@@ -314,7 +314,8 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 	case in.starting:
 		in.setCallLimits(meter.StartupFuelSlices, maxStartupHostCopyBytes)
 	case s != nil:
-		in.setCallLimits(maxCPUSlices+min(s.bodyBytes/bodyBytesPerCPUSlice, maxBodyCPUSlices), maxHostCopyBytes+4*s.bodyBytes)
+		in.setCallLimits(maxCPUSlices+min(s.bodyBytes/bodyBytesPerCPUSlice, maxBodyCPUSlices),
+			maxHostCopyBytes+4*s.bodyBytes)
 	default:
 		in.setCallLimits(maxCPUSlices, maxHostCopyBytes)
 	}

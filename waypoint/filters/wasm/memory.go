@@ -151,7 +151,10 @@ type linearMemory struct {
 // newLinearMemory reserves the memory that a new instance of a module of the
 // given size needs, and returns its linear memory.
 func newLinearMemory(pool *memoryPool, size meter.ModuleSize) (*linearMemory, error) {
-	m := &linearMemory{pool: pool, initialBytes: size.InitialMemoryBytes, reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverhead}
+	m := &linearMemory{
+		pool: pool, initialBytes: size.InitialMemoryBytes,
+		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverhead,
+	}
 	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {
 		return nil, err
 	}

@@ -159,7 +159,9 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 		s.x.Request.Upgrade == "":
 		err = s.readWhilePaused(direction)
 	default:
-		err = s.waitForResume(direction, func(woken <-chan struct{}) error { return callout.WaitUnlessAborted(s.x, woken) })
+		err = s.waitForResume(direction, func(woken <-chan struct{}) error {
+			return callout.WaitUnlessAborted(s.x, woken)
+		})
 	}
 	d.head, d.resumed = nil, false
 	return err

@@ -132,7 +132,8 @@ func run(ctx context.Context, o commandFlags) error {
 	report.Summarize()
 	// Other processes on the machine may have caused a miss. Run more rounds of
 	// the affected rows, so that their medians are more reliable.
-	for more := 0; o.checkTargets && measured == nil && more < maxExtraRounds && len(report.CheckTargets(rows, o.allowSlack)) > 0; more++ {
+	for more := 0; o.checkTargets && measured == nil && more < maxExtraRounds &&
+		len(report.CheckTargets(rows, o.allowSlack)) > 0; more++ {
 		measured = measureRounds(ctx, lab, report.ScenariosMissingTargets(rows, o.allowSlack), subjects, 1, report)
 		report.Summarize()
 	}
@@ -262,7 +263,9 @@ func measureRounds(
 	return nil
 }
 
-func measureScenario(ctx context.Context, lab *bench.Lab, row bench.Scenario, s proxyproc.ProxyKind, report *bench.Report) error {
+func measureScenario(
+	ctx context.Context, lab *bench.Lab, row bench.Scenario, s proxyproc.ProxyKind, report *bench.Report,
+) error {
 	round := report.RoundCount(row.Name, s.Name) + 1
 	sample, err := lab.Measure(ctx, s, row)
 	var left *bench.SkipError

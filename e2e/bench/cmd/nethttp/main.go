@@ -190,7 +190,8 @@ func withPrincipal(ctx context.Context, c net.Conn) context.Context {
 func enforcePolicy(o commandFlags, next http.Handler) http.Handler {
 	denied := []byte("RBAC: access denied")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == o.allowedMethod && (o.allowedPrincipal == "" || r.Context().Value(principalKey{}) == o.allowedPrincipal) {
+		if r.Method == o.allowedMethod &&
+			(o.allowedPrincipal == "" || r.Context().Value(principalKey{}) == o.allowedPrincipal) {
 			next.ServeHTTP(w, r)
 			return
 		}

@@ -74,7 +74,8 @@ const (
 
 func (c *compiler) compile(node *functionNode) *funcProto {
 	p := &funcProto{
-		chunkName: c.chunkName, line: node.line, paramCount: len(node.params), variadic: node.variadic, operandNames: []string{""},
+		chunkName: c.chunkName, line: node.line, paramCount: len(node.params), variadic: node.variadic,
+		operandNames: []string{""},
 	}
 	c.node, c.out = node, p
 	c.constants, c.upvalues, c.operandNameIndexes = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
@@ -87,7 +88,8 @@ func (c *compiler) compile(node *functionNode) *funcProto {
 
 	p.code, p.positions = slices.Clone(p.code), slices.Clone(p.positions)
 	p.size += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
-		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) + 8*(cap(p.children)+cap(p.upvalueSources))
+		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) +
+		8*(cap(p.children)+cap(p.upvalueSources))
 	c.t.ChargeScratch(p.size)
 	return p
 }

@@ -146,7 +146,8 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.resolveCount(in.b, base+a+1), resultTarget{firstSlot: int32(base + a), wantedCount: in.c})
+			t.enterCall(base+a, t.resolveCount(in.b, base+a+1),
+				resultTarget{firstSlot: int32(base + a), wantedCount: in.c})
 			return
 		case opTailCall:
 			t.tailCall(f, base+a, t.resolveCount(in.b, base+a+1))

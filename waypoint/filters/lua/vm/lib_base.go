@@ -129,7 +129,9 @@ func xpcall(t *Thread) int {
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).catchMode = how
-	t.enterCall(slot, t.top-slot-1, resultTarget{firstSlot: int32(slot), wantedCount: allResults, continuation: thenFinishPcall})
+	t.enterCall(slot, t.top-slot-1, resultTarget{
+		firstSlot: int32(slot), wantedCount: allResults, continuation: thenFinishPcall,
+	})
 	t.decDepth()
 	return resultsPending
 }

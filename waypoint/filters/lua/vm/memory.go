@@ -103,7 +103,10 @@ func (s *State) RetainsMoreThan(limit int) bool {
 // refer to unreachable objects.
 func (s *State) measure() {
 	s.markEpoch++
-	w := heapWalker{markEpoch: s.markEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeKey: s.eventNames[eventMode], grayObjects: s.spareGrayList}
+	w := heapWalker{
+		markEpoch: s.markEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeKey: s.eventNames[eventMode],
+		grayObjects: s.spareGrayList,
+	}
 	w.add(s.globals.Value())
 	w.add(s.Registry.Value())
 	for _, meta := range s.typeMetatables {

@@ -302,7 +302,8 @@ func (t *Thread) concat(first, last int) (done bool) {
 			}
 			t.concatError(y, last-first)
 		}
-		t.startMetamethod(resultTarget{firstSlot: int32(last - 1), wantedCount: 1, continuation: thenConcat}, handler, x, y)
+		t.startMetamethod(resultTarget{firstSlot: int32(last - 1), wantedCount: 1, continuation: thenConcat},
+			handler, x, y)
 		return false
 	}
 	return true

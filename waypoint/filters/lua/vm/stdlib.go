@@ -41,7 +41,8 @@ func (s *State) openLibraries() {
 	define("io", s.newIOLibrary())
 	define("package", s.newPackageLibrary(loaded))
 	s.typeMetatables[KindString] = s.NewTable(0, 1)
-	s.Set(s.typeMetatables[KindString], s.eventNames[eventIndex], define("string", s.NewLibrary(stringLibrary())).Value())
+	s.Set(s.typeMetatables[KindString], s.eventNames[eventIndex],
+		define("string", s.NewLibrary(stringLibrary())).Value())
 	for _, feature := range unsupportedFunctions() {
 		table := s.globals
 		for _, name := range strings.Fields(feature.names) {

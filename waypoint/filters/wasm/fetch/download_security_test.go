@@ -107,7 +107,11 @@ func TestConfiguredLimits(t *testing.T) {
 	}{
 		{Fetcher{BlockedRanges: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}, new(*forbiddenAddressError)},
 		{Fetcher{MaxBytes: int64(len(emptyModule)) - 1}, new(*TooLargeError)},
-		{Fetcher{MaxBytes: int64(len(emptyModule)), BlockedRanges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}, nil},
+		{
+			Fetcher{
+				MaxBytes: int64(len(emptyModule)), BlockedRanges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+			}, nil,
+		},
 	} {
 		c.fetcher.RetryDelay = time.Millisecond
 		_, err := c.fetcher.FetchModule(t.Context(), Source{URL: server.URL})
