@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// principalState is an [authz.FilterState] that contains only the client's
-// identity.
+// principalFilterState is an [authz.FilterState] that contains only the
+// client's identity.
 type principalFilterState string
 
 func (s principalFilterState) FilterState(key string) (string, bool) {
@@ -46,8 +46,8 @@ func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *
 	return s
 }
 
-// allowGetSet returns the policy set that istiod sends for a policy that allows
-// only GET.
+// allowGETPolicySet returns the policy set that istiod sends for a policy that
+// allows only GET.
 func allowGETPolicySet(tb testing.TB) *authz.PolicySet {
 	return mustCompile(tb, authz.Allow, authz.Policy{
 		Name:        "ns[default]-policy[allow-get]-rule[0]",
@@ -90,7 +90,7 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	return p
 }
 
-// allClausesSet returns a set with one clause of each kind. For
+// allClausesPolicySet returns a set with one clause of each kind. For
 // allClausesRequest, every clause has to be evaluated.
 func allClausesPolicySet(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")

@@ -108,8 +108,8 @@ func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressTex
 		r == possibleMatch && addr.Is4In6() && e.matchAppendedText(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// matchAppended reports whether the bytes that appendText writes match p. It
-// uses a pooled buffer to avoid allocating a string.
+// matchAppendedText reports whether the bytes that appendText writes match p.
+// It uses a pooled buffer to avoid allocating a string.
 func (e *requestEvaluation) matchAppendedText(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)

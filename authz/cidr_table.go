@@ -37,9 +37,9 @@ func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	return t
 }
 
-// smallestMatch returns the index of the smallest range that contains addr, or
-// -1 if there is none. Following t.parents from that index yields the other
-// ranges that contain addr.
+// smallestContainingRange returns the index of the smallest range that contains
+// addr, or -1 if there is none. Following t.parentIndexes from that index
+// yields the other ranges that contain addr.
 func (t *cidrTable) smallestContainingRange(addr netip.Addr) int32 {
 	from, to := 0, len(t.prefixes)
 	for from < to {

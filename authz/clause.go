@@ -75,8 +75,9 @@ type Path struct{ Pattern Pattern }
 // [Template].
 type URITemplate struct{ Template Template }
 
-// IP tests whether the address selected by Of is in Range. See the package
-// documentation for how IPv4-mapped IPv6 addresses are handled.
+// IP is a clause that tests whether an IP address of the request is in the CIDR
+// range Range. The field Of selects the address. See the package documentation
+// for how IPv4-mapped IPv6 addresses are handled.
 type IP struct {
 	Of    Address
 	Range netip.Prefix

@@ -1,7 +1,8 @@
 package authz
 
-// mismatchReasons returns the reasons why c does not evaluate to want under
-// match mode r. It must be called only if c evaluates to !want.
+// mismatchReasons explains why the clause c does not have the desired result
+// under match mode r. The argument want is the desired result. The function
+// must be called only if c evaluates to the opposite.
 func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, want bool) []Reason {
 	switch c := c.(type) {
 	case And:
@@ -19,9 +20,10 @@ func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, want bool) []
 	return e.leafReasons(c, !want)
 }
 
-// mismatchReasonsForParts combines the reasons of the parts that do not
-// evaluate to want. If oneIsEnough is set, changing any one part would be
-// sufficient, so the reasons are returned as alternatives.
+// mismatchReasonsForParts explains why an And or Or, whose operands are parts,
+// does not have the desired result want. It combines the reasons of the
+// operands that have the opposite result. If oneIsEnough is set, changing any
+// one operand would be sufficient, so the reasons are returned as alternatives.
 func (e *requestEvaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, oneIsEnough bool) []Reason {
 	var choice [][]Reason
 	for _, part := range parts {
@@ -85,9 +87,9 @@ func (m *reasonMerger) add(reasons ...Reason) {
 	}
 }
 
-// result returns the merged reasons, with the expected values of each reason
-// joined by joiner. If limit is not zero, long lists of expected values are
-// abbreviated to limit entries.
+// mergedReasons returns the merged reasons, with the expected values of each
+// reason joined by joiner. If limit is not zero, long lists of expected values
+// are abbreviated to limit entries.
 func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
 	for i, wanted := range m.expectedValues {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
@@ -95,9 +97,9 @@ func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
 	return m.reasons
 }
 
-// resultReasons returns the reasons why c evaluated to result under match mode
-// r. If one part of an And or Or determines the result, only the first such
-// part is reported.
+// reasonsForResult explains why the clause c has the given result under match
+// mode r. If one operand of an And or Or determines the result, only the first
+// such operand is reported.
 func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool) []Reason {
 	var parts []Clause
 	var oneIsEnough bool

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// describeLeaf returns a Reason with the attribute that the leaf clause c
+// describeLeafClause returns a Reason with the attribute that the leaf clause c
 // tests, the expected value and the request's actual value.
 func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 	switch c := c.(type) {
@@ -95,9 +95,9 @@ func (e *requestEvaluation) describeAddress(of Address) string {
 	return "unknown"
 }
 
-// describePath returns the request's path for use in a Reason. If the path
-// fails test but one of Request.OtherPaths passes it, that alternative path is
-// included as well.
+// describePath formats the request's path for use in a [Reason]. If the
+// function test rejects the path but accepts one of Request.OtherPaths, the
+// result also includes that alternative path.
 func (e *requestEvaluation) describePath(test func(path string) bool) string {
 	p := e.requestPath()
 	switch p.state {
@@ -205,7 +205,7 @@ func (e *requestEvaluation) quoteIfPresent(s string, ok bool) string {
 	return e.quoteValue(s)
 }
 
-// maxQuotedLength is the maximum number of bytes of a value that
+// maxQuotedValueBytes is the maximum number of bytes of a value that
 // [PolicySet.Why] quotes. Clients control the length of their headers, and a
 // log line would omit anything longer anyway.
 const maxQuotedValueBytes = 256

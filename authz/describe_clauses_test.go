@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// policyWith returns a policy that applies to any principal and whose
+// policyWithClauses returns a policy that applies to any principal and whose
 // permission requires all of the clauses.
 func policyWithClauses(name string, clauses ...Clause) Policy {
 	return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
@@ -43,7 +43,7 @@ func mustTemplate(t *testing.T, text string) *URITemplate {
 	return &URITemplate{template}
 }
 
-// A descriptionCase holds a clause, a request, and the reason that a DENY
+// A clauseDescriptionCase holds a clause, a request, and the reason that a DENY
 // policy with that clause should report, whether or not it matches.
 type clauseDescriptionCase struct {
 	clause  Clause

@@ -27,7 +27,7 @@ func iterationCount(n uint64) uint64 {
 	return n
 }
 
-// A generator generates random clauses, policies and requests.
+// A policyGenerator generates random clauses, policies and requests.
 type policyGenerator struct {
 	*rand.Rand
 	repeatHeaders   bool // headers may be repeated
@@ -275,9 +275,9 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 	})
 }
 
-// testsNonAddressState reports whether c contains a FilterStateIP clause on the
-// key "a", which never holds an address. Such a clause is ambiguous even if the
-// generator produces no ambiguous values.
+// hasNonAddressIPClause reports whether c contains a FilterStateIP clause on
+// the key "a", which never holds an address. Such a clause is ambiguous even if
+// the generator produces no ambiguous values.
 func (w policyGenerator) hasNonAddressIPClause(c Clause) bool {
 	switch c := c.(type) {
 	case And:

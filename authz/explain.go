@@ -84,12 +84,13 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// unmatchableDistance is the matchDistance penalty for a rule that can never
-// match. It exceeds the distance of any rule that some request can match.
+// unmatchableRulePenalty is the number of clauses that clausesToChange counts
+// for a rule that can never match. It exceeds the count for any rule that some
+// request can match.
 const unmatchableRulePenalty = 1 << 20
 
-// matchDistance returns the smallest number of clauses in reasons whose result
-// would have to change for the policy to match.
+// clausesToChange returns the smallest number of clauses in reasons whose
+// result would have to change for the policy to match.
 func clausesToChange(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
@@ -181,8 +182,8 @@ func (e *requestEvaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	return x
 }
 
-// testedValues returns the value of each attribute that is tested by the
-// policies whose indexes are in selected. Each attribute is listed once.
+// testedAttributeValues returns the value of each attribute that is tested by
+// the policies whose indexes are in selected. Each attribute is listed once.
 func (e *requestEvaluation) testedAttributeValues(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}

@@ -13,7 +13,7 @@ import (
 // bytes, because expressions match bytes.
 type glob struct {
 	literals []string
-	// gaps[i] is the minimum number of bytes between literals[i] and
+	// minGapLengths[i] is the minimum number of bytes between literals[i] and
 	// literals[i+1].
 	minGapLengths []int
 }
@@ -44,9 +44,9 @@ func (g *glob) match(v string) bool {
 	return len(v) >= g.minGapLengths[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
-// maxGlobs limits the number of globs that the groups of one regular expression
-// may expand to. The expression that istiod generates for a service account
-// needs four.
+// maxGlobsPerRegex limits the number of globs that the groups of one regular
+// expression may expand to. The expression that istiod generates for a service
+// account needs four.
 const maxGlobsPerRegex = 8
 
 // regexToGlobs converts the regular expression expr to a list of alternative
@@ -78,9 +78,9 @@ type globToken struct {
 	minLength int
 }
 
-// expandAlternatives returns the alternative token sequences that are
+// expandRegexAlternatives returns the alternative token sequences that are
 // equivalent to re. It returns false if re uses a construct that globs do not
-// support, or if it has more than maxGlobs alternatives.
+// support, or if it has more than maxGlobsPerRegex alternatives.
 func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	switch re.Op {
 	case syntax.OpEmptyMatch:

@@ -20,7 +20,7 @@ type headerLineCache struct {
 type repeatedHeader struct {
 	name                   string
 	valuesStart, valuesEnd int // range in headerLineCache.values
-	joinedStart, joinedEnd int // range in headerLineCache.joined
+	joinedStart, joinedEnd int // range in headerLineCache.joinedValues
 }
 
 // repeatedHeaderLines returns the lines of the named repeated header, and the
@@ -58,9 +58,10 @@ func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined s
 	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
 }
 
-// appendLine appends line, the i-th line of a header, to the comma-joined value
-// that starts at b[from]. If oneLine is set, empty values and their commas are
-// omitted, as Envoy does for the headers listed by [OneLine].
+// appendHeaderLine appends the i-th line of a repeated header to b and returns
+// the result. The header's comma-joined value so far is b[from:]. If oneLine is
+// set, empty values and their commas are omitted, as Envoy does for the headers
+// listed by [OneLine].
 func appendHeaderLine(b []byte, from, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {

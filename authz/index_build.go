@@ -18,17 +18,17 @@ const (
 	maxLinearGroupSize     = 6
 )
 
-// An indexer builds all indexes of one policy set.
+// A policySetIndexer builds all indexes of one policy set.
 type policySetIndexer struct {
 	minPoliciesToIndex, minAlternativesToIndex int
 
 	extractor *indexKeyExtractor
 	indexes   []*matchIndex
-	// conditions[i][j] lists the conditions that are necessary for member j of
-	// indexes[i] to match.
+	// memberConditions[i][j] lists the conditions that are necessary for member
+	// j of indexes[i] to match.
 	memberConditions [][][]indexCondition
 	// attributeSlots maps each of the extractor's attributes to its index in
-	// PolicySet.attributes, or to -1 if the attribute is not indexed.
+	// PolicySet.indexedAttributes, or to -1 if the attribute is not indexed.
 	attributeSlots []int8
 }
 
@@ -60,7 +60,7 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 }
 
-// indexOrs replaces every large Or in c with an indexedOr and returns the
+// indexOrClauses replaces every large Or in c with an indexedOr and returns the
 // result. It modifies c in place, which is safe because the set owns its
 // clauses.
 func (b *policySetIndexer) indexOrClauses(c Clause) Clause {
@@ -93,7 +93,7 @@ func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []ind
 }
 
 // chooseAttributes returns the most frequently tested attributes, up to
-// maxAttributes, and records their indexes in b.attributeSlots.
+// maxIndexedAttributes, and records their indexes in b.attributeSlots.
 func (b *policySetIndexer) chooseAttributes() []indexedAttribute {
 	order := make([]int, len(b.extractor.attributes))
 	for i := range order {
@@ -114,30 +114,32 @@ func (b *policySetIndexer) chooseAttributes() []indexedAttribute {
 	return chosen
 }
 
-// A candidate is an index member that is being assigned to a node.
+// An indexCandidate is a policy, or an alternative of an Or, that the index
+// builder is assigning to a node.
 type indexCandidate struct {
 	position          int32
 	usedConditionMask uint32 // bit mask of conditions already split on
 }
 
-// An indexBuilder fills one index node by node, starting with the largest
-// groups. The number of keys that it spends on splitting groups is limited to
-// the total number of keys in all conditions. An index therefore has at most
-// twice as many entries as its members have clauses, however the members share
-// keys.
+// An indexBuilder fills one matchIndex node by node, starting with the largest
+// groups of members. The number of keys that it spends on splitting groups is
+// limited to the total number of keys in all conditions. An index therefore has
+// at most twice as many entries as its members have clauses, regardless of how
+// the members share keys.
 type indexBuilder struct {
 	*matchIndex
 	attributeSlots   []int8
 	memberConditions [][]indexCondition
-	keyCounts        []uint32 // two hashed rows; see counterIndexes
+	keyCounts        []uint32 // two hashed rows; see keyCounterIndexes
 	hashMask         uint32
 	keyBudget        int
 	pendingGroups    []unsplitMemberGroup // groups that still need splitting
 	memberArena      sliceArena[int32]
 }
 
-// A pendingGroup is a list of members that still has to be split. Several keys
-// can lead to the same list, which is then split only once.
+// An unsplitMemberGroup is a list of index members that the index builder still
+// has to partition by further keys. Several keys can lead to the same list,
+// which is then split only once.
 type unsplitMemberGroup struct {
 	entries    []indexEntry
 	candidates []indexCandidate
@@ -182,9 +184,10 @@ func (w *indexBuilder) totalKeys(candidates []indexCandidate) int {
 	return n
 }
 
-// countRowSize returns the number of counters per row for the given number of
-// keys. The result is a power of two that is large enough for few keys to share
-// a counter. It is capped, so collisions increase above half a million keys.
+// keyCounterRowSize returns the number of counters per row of the hash table
+// that estimates key frequencies, for the given number of keys. The result is a
+// power of two that is large enough for few keys to share a counter. It is
+// capped, so collisions increase above half a million keys.
 func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
 // buildNode returns a node that partitions candidates. Each candidate is filed
@@ -266,9 +269,10 @@ func (w *indexBuilder) countKeys(candidates []indexCandidate) {
 	}
 }
 
-// counterIndexes returns the two counters for a key with the given hash, one in
-// each row of w.keyCounts. Other keys may share either counter. It is unlikely
-// that a frequent key shares both and so makes a rare key appear frequent.
+// keyCounterIndexes returns the positions in w.keyCounts of the two frequency
+// counters for a key with the given hash, one in each row. Other keys may share
+// either counter. A rare key appears frequent only if frequent keys share both
+// of its counters, which is unlikely.
 func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.hashMask, w.hashMask + 1 + (hash*golden>>8)&w.hashMask
@@ -334,8 +338,8 @@ func (w *indexBuilder) tableIDOf(k *indexKey) lookupTableID {
 	return lookupTableID{uint8(w.attributeSlots[k.attributeIndex]), k.matchKind}
 }
 
-// insertMember adds the member at position at to the entry keys[text]. Members
-// must be inserted in ascending order.
+// insertMember adds the index member with the given position to the entry
+// keys[text]. Members must be inserted in ascending order.
 func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
@@ -352,9 +356,9 @@ func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, pos
 	}
 }
 
-// finishGroups compacts the member lists of w.groups[from:] and queues the
-// large groups for splitting. Groups with identical members are queued
-// together.
+// compactAndQueueGroups compacts the member lists of w.memberGroups[from:] and
+// queues the large groups for splitting. Groups with identical members are
+// queued together.
 func (w *indexBuilder) compactAndQueueGroups(from int, candidates []indexCandidate) {
 	same := map[string]int{} // member list to index in pendingGroups
 	for i := from; i < len(w.memberGroups); i++ {
@@ -378,8 +382,8 @@ func (w *indexBuilder) compactAndQueueGroups(from int, candidates []indexCandida
 	}
 }
 
-// candidatesAt returns the candidates that have the given positions. Both
-// slices must be sorted by position.
+// candidatesAtPositions returns the candidates that have the given positions.
+// Both slices must be sorted by position.
 func candidatesAtPositions(candidates []indexCandidate, positions []int32) []indexCandidate {
 	some := make([]indexCandidate, 0, len(positions))
 	for _, position := range positions {

@@ -140,7 +140,7 @@ func TestIndexSizeIsBounded(t *testing.T) {
 }
 
 // TestMostFrequentAttributesAreIndexed verifies that the most frequently tested
-// attributes are indexed if there are more than maxAttributes.
+// attributes are indexed if there are more than maxIndexedAttributes.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(maxIndexedAttributes+2, func(i int) Clause {
 		return headerIs(fmt.Sprint(min(i, maxIndexedAttributes)), i)

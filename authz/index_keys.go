@@ -5,9 +5,10 @@ import (
 	"strings"
 )
 
-// An indexKey is a requirement on a request that can be looked up in a table:
-// some value of the attribute must pass the test against the key's value. An
-// example is "the path has the prefix /api/".
+// An indexKey is a requirement on a request that can be looked up in a table,
+// such as "the path has the prefix /api/". A request meets it if some value of
+// the key's attribute matches the key's value, using the comparison that
+// matchKind selects.
 type indexKey struct {
 	value          string
 	hash           uint32 // hash of the other fields
@@ -28,9 +29,9 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// A condition is a list of keys extracted from a clause. A request that matches
-// the clause has at least one of the keys. A condition without keys means that
-// the clause never matches.
+// An indexCondition is a list of index keys extracted from a clause. A request
+// that matches the clause has at least one of the keys. A condition without
+// keys means that the clause never matches.
 type indexCondition struct {
 	keys           []indexKey
 	attributeIndex int32 // common to all keys, or mixedAttributes
@@ -38,14 +39,15 @@ type indexCondition struct {
 
 const mixedAttributes = -1
 
-// maxConditions limits the number of conditions extracted from one clause,
-// because an And of Ors can be arbitrarily long. Thirty-two conditions fit in
-// the bit mask of a candidate. istiod generates at most one condition per field
-// of a rule.
+// maxConditionsPerClause limits the number of index conditions extracted from
+// one clause, because an And of Ors can be arbitrarily long. Thirty-two
+// conditions fit in indexCandidate.usedConditionMask. istiod generates at most
+// one condition per field of a rule.
 const maxConditionsPerClause = 32
 
-// A keyExtractor extracts index conditions from clauses. It allocates keys and
-// conditions from two arenas, which are discarded once the index is built.
+// An indexKeyExtractor extracts index conditions from clauses. It allocates
+// keys and conditions from two arenas, which are discarded once the index is
+// built.
 type indexKeyExtractor struct {
 	attributes       []indexedAttribute
 	attributeIndexes map[attributeID]uint16
@@ -65,7 +67,7 @@ func newIndexKeyExtractor() *indexKeyExtractor {
 	return &indexKeyExtractor{attributeIndexes: map[attributeID]uint16{}}
 }
 
-// An arena allocates small slices from larger chunks.
+// A sliceArena allocates small slices from larger chunks.
 type sliceArena[T any] struct{ free []T }
 
 func (a *sliceArena[T]) alloc(n int) []T {
@@ -97,9 +99,9 @@ func newCondition(keys []indexKey) indexCondition {
 	return indexCondition{keys, attr}
 }
 
-// extract returns conditions that are each necessary for c to match, in either
-// match mode. An empty result means that c has no requirement that an index can
-// look up.
+// extractConditions returns conditions that are each necessary for c to match,
+// in either match mode. An empty result means that c has no requirement that an
+// index can look up.
 //
 // Both match modes can share the same keys, because attributeCache.valuesOf
 // returns all values that can satisfy a clause in the given mode. Clauses under
@@ -120,7 +122,7 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 			return nil
 		}
 		name := c.Name
-		if name == "host" { // as in evaluation.headerLine
+		if name == "host" { // as in requestEvaluation.headerLine
 			name = ":authority"
 		}
 		if c.foldedPattern != nil { // its keys are necessary in both modes
@@ -162,8 +164,8 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	return nil
 }
 
-// extractAnd returns the conditions for an And of parts. A condition that is
-// necessary for any part is necessary for the whole.
+// extractAnd returns the index conditions for an And whose operands are parts.
+// A condition that is necessary for any operand is necessary for the whole And.
 func (x *indexKeyExtractor) extractAnd(parts []Clause) []indexCondition {
 	var all []indexCondition
 	for _, part := range parts {
@@ -221,10 +223,10 @@ func hasConditionOn(conditions []indexCondition, attr int32) bool {
 	return false
 }
 
-// union merges the most selective condition of each part into one condition. It
-// considers only conditions on the attribute attr, or all conditions if attr is
-// mixedAttributes. A part that never matches contributes no keys. union returns
-// false if some part has no suitable condition.
+// unionOfConditions merges the most selective condition of each part into one
+// condition. It considers only conditions on the attribute attr, or all
+// conditions if attr is mixedAttributes. A part that never matches contributes
+// no keys. union returns false if some part has no suitable condition.
 func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
 	chosen := make([]*indexCondition, len(parts))
 	n := 0
@@ -250,8 +252,8 @@ func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int
 	return newCondition(dedupeAdjacentKeys(keys)), true
 }
 
-// compactKeys removes consecutive duplicate keys, which occur when the globs of
-// one regular expression share a key.
+// dedupeAdjacentKeys removes consecutive duplicate keys, which occur when the
+// globs of one regular expression share a key.
 func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 	distinct := keys[:0]
 	for i := range keys {
@@ -284,8 +286,8 @@ func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	return worst
 }
 
-// keyCondition returns one condition with a single key for attribute a. It
-// returns nil if a is new and the extractor already has too many attributes.
+// singleKeyCondition returns one condition with a single key for attribute a.
+// It returns nil if a is new and the extractor already has too many attributes.
 func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	id := attributeID{a.kind, a.address, a.name}
 	n, ok := x.attributeIndexes[id]
@@ -340,9 +342,9 @@ func (x *indexKeyExtractor) extractPattern(a indexedAttribute, p *Pattern) []ind
 	return nil
 }
 
-// affixCondition is like keyCondition for a prefix or suffix test. It returns
-// no condition if text is empty, because every value has the empty prefix and
-// suffix.
+// affixCondition is like singleKeyCondition for a prefix or suffix test. It
+// returns no condition if text is empty, because every value has the empty
+// prefix and suffix.
 func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	if text == "" {
 		return nil
@@ -381,10 +383,10 @@ func (x *indexKeyExtractor) extractGlob(a indexedAttribute, g *glob) []indexCond
 	return all
 }
 
-// findMarkedSegment returns the first complete path segment that follows marker
-// in literal. A segment is complete if a slash follows it, or if endsValue
-// reports that literal is the end of the value. It returns false if there is no
-// such segment.
+// findSegmentAfterMarker returns the first complete path segment that follows
+// marker in literal. A segment is complete if a slash follows it, or if
+// endsValue reports that literal is the end of the value. It returns false if
+// there is no such segment.
 func findSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := segmentAfter(literal[at:], marker)
@@ -426,8 +428,8 @@ func (x *indexKeyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top boo
 	return nil
 }
 
-// metadataName returns a name that uniquely identifies the filter and path of
-// the metadata value that m tests.
+// metadataAttributeName returns a name that uniquely identifies the filter and
+// path of the metadata value that m tests.
 func metadataAttributeName(m *MetadataIs) string {
 	name := strconv.AppendQuote(nil, m.Filter)
 	for _, part := range m.Path {

@@ -13,14 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A workload describes a kind of large policy set by the attributes that its
-// policies share and those in which they differ. Most workloads are the worst
-// case for some simpler index design.
+// A policySetWorkload describes a kind of large policy set by the attributes
+// that its policies share and those in which they differ. Most workloads are
+// the worst case for some simpler index design.
 type policySetWorkload struct {
 	name   string
 	action authz.Action
-	// rule returns the clauses of policy i of n. Policy n-1 is the only one
-	// that matches the request, unless expectNoMatch is set.
+	// buildClauses returns the clauses of policy i of n. Policy n-1 is the only
+	// one that matches the request, unless expectNoMatch is set.
 	buildClauses  func(tb testing.TB, i, n int) (permission, principal authz.Clause)
 	buildRequest  func(n int) *authz.Request
 	expectNoMatch bool
@@ -246,8 +246,8 @@ func (s *policySetWorkload) policies(tb testing.TB, n int) []authz.Policy {
 	return all
 }
 
-// An accessCounter counts the calls that a decision makes to a request's
-// Headers, FilterState and Metadata.
+// An attributeAccessCounter counts the calls that a decision makes to a
+// request's Headers, FilterState and Metadata.
 type attributeAccessCounter struct {
 	request *authz.Request
 	count   int

@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// An attribute identifies a property of a request that an index looks up, such
-// as the path or one header. Its values are the same for every policy.
+// An indexedAttribute identifies a property of a request that a policy index
+// looks up, such as the path or one header. Its values are the same for every
+// policy.
 type indexedAttribute struct {
 	kind    attributeKind
 	name    string  // lowercase header name or filter state key
@@ -41,8 +42,8 @@ const (
 	spiffeServiceAccountMarker = "/sa/"
 )
 
-// maxAttributes limits the number of attributes that the indexes of a set look
-// up, and therefore the size of an attributeCache (4 KiB). The 64 most
+// maxIndexedAttributes limits the number of attributes that the indexes of a
+// set look up, and therefore the size of an attributeCache (4 KiB). The 64 most
 // frequently tested attributes are indexed, and policies that test only other
 // attributes are evaluated linearly. Istio has about a dozen built-in
 // attributes; the rest are headers and claims.
@@ -80,9 +81,9 @@ type attributeCache struct {
 	valueBuffer []string // backs all multi-valued attributes
 }
 
-// maxPooledCapacity is the largest buffer capacity, in values or in bytes, with
-// which an attributeCache or a headerLineCache is returned to its pool. It
-// equals the usual size limit for request headers.
+// maxPooledBufferCapacity is the largest buffer capacity, in values or in
+// bytes, with which an attributeCache or a headerLineCache is returned to its
+// pool. It equals the usual size limit for request headers.
 const maxPooledBufferCapacity = 64 << 10
 
 // release clears the request's values and returns c to pool, unless its buffer
@@ -97,10 +98,11 @@ func (c *attributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// valuesOf returns the values to look up for the attribute with index id under
-// match mode r. If a clause on the attribute matches, then at least one of the
-// returned values matches it. For a repeated header that must match certainly,
-// every line has to match, so the first line is sufficient.
+// valuesOf returns the request's values of the attribute numbered id, which an
+// index search looks up under match mode r. If a clause on the attribute
+// matches the request, it matches at least one of the returned values. For a
+// repeated header that must match certainly, every line has to match, so the
+// first line is sufficient.
 func (c *attributeCache) valuesOf(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
@@ -162,9 +164,9 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 	}
 }
 
-// finishValues assigns to v the values collected in c.valueBuffer starting at
-// index from. It removes duplicates, so that a header line that is repeated a
-// thousand times is looked up once.
+// storeCollectedValues assigns the values in c.valueBuffer[start:] to v. It
+// removes duplicates, so that a header line that is repeated a thousand times
+// is looked up once.
 func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
 	all := c.valueBuffer[start:]
 	slices.Sort(all)
@@ -180,10 +182,10 @@ func (c *attributeCache) collectHeaderLines(v *attributeValues, e *requestEvalua
 	c.storeCollectedValues(v, start)
 }
 
-// collectSegments stores in v the path segments of s that follow marker, such
-// as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity issued by
-// Istio has one such segment. For any other input, all occurrences are found,
-// including overlapping ones.
+// collectSegmentsAfterMarker stores in v the path segments of s that follow
+// marker, such as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity
+// issued by Istio has one such segment. For any other input, all occurrences
+// are found, including overlapping ones.
 func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marker string) {
 	at := strings.Index(s, marker)
 	if at < 0 {

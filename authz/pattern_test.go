@@ -188,7 +188,7 @@ func TestRegexesCompiledToGlobs(t *testing.T) {
 		"\ufffd":                 true,
 		"^a.*$":                  false,
 		"(a|.*b)?(c|.*d)":        true,
-		"(a|.*b)?(c|.*d)?(e|.*)": false, // more alternatives than maxGlobs
+		"(a|.*b)?(c|.*d)?(e|.*)": false, // more alternatives than maxGlobsPerRegex
 
 		"spiffe://.+/ns/bank/(.+/|)sa/teller(/.+)?": true,
 	} {

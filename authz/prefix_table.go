@@ -68,7 +68,7 @@ func (p *prefixTable) hasAffix(s, with string) bool {
 
 // longestMatch returns the index of the longest key that is a prefix of v (a
 // suffix if p.matchSuffixes is set), or -1 if there is none. Following
-// p.parents from that index yields the other matching keys.
+// p.parentIndexes from that index yields the other matching keys.
 //
 // The search skips bytes that are known to be equal: if two keys both share n
 // bytes with v, so do all keys between them.
@@ -92,8 +92,8 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	return i
 }
 
-// commonLength returns the length of the common prefix (or suffix) of the key
-// text and the value v. The first n bytes are already known to be equal.
+// commonAffixLength returns the length of the common prefix (or suffix) of the
+// key text and the value v. The first n bytes are already known to be equal.
 func (p *prefixTable) commonAffixLength(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case

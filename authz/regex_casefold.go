@@ -30,7 +30,7 @@ func expandCaseFolding(expr string) (string, error) {
 	return f.out.String(), nil
 }
 
-// A foldExpander scans a regular expression token by token, following the
+// A caseFoldExpander scans a regular expression token by token, following the
 // grammar of regexp/syntax, and writes it out with (?i) expanded.
 type caseFoldExpander struct {
 	remainingExpr string
@@ -166,8 +166,8 @@ func escapeLen(s string) int {
 	return 1 + n
 }
 
-// classLen returns the length in bytes of the bracketed character class at the
-// start of s.
+// charClassLen returns the length in bytes of the bracketed character class at
+// the start of s.
 func charClassLen(s string) int {
 	n := 1
 	if strings.HasPrefix(s[n:], "^") {
@@ -202,9 +202,9 @@ func characterLen(s string) int {
 	return n
 }
 
-// foldedClass returns a character class of all bytes that atom, a character or
-// a class, matches under RE2's (?i). For ASCII characters, Go's case folding is
-// the same as RE2's.
+// caseFoldedCharClass returns a character class of all bytes that atom, a
+// character or a class, matches under RE2's (?i). For ASCII characters, Go's
+// case folding is the same as RE2's.
 func caseFoldedCharClass(atom string) (string, error) {
 	ascii, err := regexp.Compile(`\A(?i:` + atom + `)\z`)
 	if err != nil {

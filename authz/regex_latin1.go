@@ -34,8 +34,8 @@ func toLatin1Regex(expr string) (string, error) {
 	return expandCaseFolding(expr)
 }
 
-// trimParseError removes the "error parsing regexp" prefix from a regexp syntax
-// error.
+// trimRegexpErrorPrefix removes the "error parsing regexp" prefix from a regexp
+// syntax error.
 func trimRegexpErrorPrefix(err error) error {
 	var e *syntax.Error
 	if errors.As(err, &e) {
@@ -74,8 +74,8 @@ func isASCII(s string) bool {
 	return true
 }
 
-// findWideEscape returns the first escape in expr whose value does not fit in a
-// byte, such as \x{100}. It returns false if there is none.
+// findNonLatin1Escape returns the first escape in expr whose value does not fit
+// in a byte, such as \x{100}. It returns false if there is none.
 func findNonLatin1Escape(expr string) (string, bool) {
 	for i := 0; i+1 < len(expr); i++ {
 		if expr[i] != '\\' {

@@ -165,9 +165,9 @@ func TestCaseFoldingScope(t *testing.T) {
 	}
 }
 
-// TestEscapeAndClassLength verifies that escapeLen and classLen find the same
-// token boundaries as regexp/syntax. In each case, a space marks the end of the
-// first token.
+// TestEscapeAndClassLength verifies that escapeLen and charClassLen find the
+// same token boundaries as regexp/syntax. In each case, a space marks the end
+// of the first token.
 func TestEscapeAndClassLength(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,

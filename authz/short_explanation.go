@@ -125,9 +125,9 @@ func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
 	return n, ok
 }
 
-// joinAbbreviated joins all with joiner. If limit is positive and all has more
-// than limit+1 elements, it joins only the first limit elements and appends the
-// number of omitted ones.
+// joinAbbreviated joins the strings in the slice all, separated by joiner. If
+// limit is positive and there are more than limit+1 strings, it joins only the
+// first limit strings and appends the number of omitted ones.
 func joinAbbreviated(all []string, joiner string, limit int) string {
 	if limit > 0 && len(all) > limit+1 {
 		return strings.Join(all[:limit], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-limit)

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// simplify returns a validated copy of c without the redundant nesting that is
-// common in generated policies, such as an Or that contains a single And with a
-// single clause.
+// simplifyClause returns a validated copy of c without the redundant nesting
+// that is common in generated policies, such as an Or that contains a single
+// And with a single clause.
 func simplifyClause(c Clause) (Clause, error) {
 	if isNil(c) {
 		return nil, errors.New("nil clause")

@@ -18,7 +18,7 @@ import (
 	"strings"
 )
 
-// A document is a file that is shipped with the binary.
+// A bundledFile is a file that is shipped with the binary.
 type bundledFile struct {
 	archivePath string // path within a release archive
 	installPath string // path in a Debian package; may be empty

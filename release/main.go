@@ -47,10 +47,10 @@ type release struct {
 	targets     []targetPlatform
 }
 
-// A target is a platform for which a binary is built.
+// A targetPlatform is a platform for which a binary is built.
 type targetPlatform struct{ os, arch string }
 
-// allTargets lists the platforms of a full release.
+// allTargetPlatforms lists the platforms of a full release.
 var allTargetPlatforms = []targetPlatform{
 	{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"},
 }
@@ -58,7 +58,7 @@ var allTargetPlatforms = []targetPlatform{
 func (t targetPlatform) String() string { return t.os + "/" + t.arch }
 
 // parseTargets parses a comma-separated list of platforms and returns them in
-// the order of [allTargets]. An empty list selects all platforms.
+// the order of [allTargetPlatforms]. An empty list selects all platforms.
 func parseTargets(list string) ([]targetPlatform, error) {
 	if list == "" {
 		return allTargetPlatforms, nil

@@ -181,9 +181,9 @@ func StateIsAddress(key string) bool {
 	return false
 }
 
-// StateField returns the field name of the filter state object key, as printed
-// by %FILTER_STATE(key:FIELD:name)%, and reports whether the field exists. For
-// the fields of peer objects, use [PeerFieldGetter].
+// StateField returns one named field of the filter state object with the given
+// key, as printed by %FILTER_STATE(key:FIELD:name)%, and reports whether the
+// field exists. For the fields of peer objects, use [PeerFieldGetter].
 func (r *Record) StateField(key, name string) (string, bool) {
 	if a, ok := r.stateAddress(key); ok {
 		switch name {

@@ -21,8 +21,9 @@ func (m RelativeTime) SinceStart() Millis { return m.After(startMoment) }
 // the start.
 func (m RelativeTime) Offset() time.Duration { return time.Duration(m - startMoment) }
 
-// After returns the time from since to m. The result is absent if either moment
-// is unknown or if m precedes since.
+// After returns the time that elapsed between the given earlier moment and m.
+// The result is absent if either moment is unknown or if m is the earlier of
+// the two.
 func (m RelativeTime) After(since RelativeTime) Millis {
 	if m == 0 || since == 0 || m < since {
 		return Millis{}

@@ -30,15 +30,15 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A bufferingCase is a configuration that makes the proxy buffer bodies.
+// A bodyBufferingCase is a configuration that makes the proxy buffer bodies.
 type bodyBufferingCase struct {
 	name      string
 	configure func(*testMesh)
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
-	// bestEffort is true if requests continue when the memory budget is
-	// exhausted.
+	// continuesOverBudget is true if requests continue when the memory budget
+	// is exhausted.
 	continuesOverBudget bool
 }
 
@@ -128,9 +128,9 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 	}
 }
 
-// liveHeapAndStacks returns the number of bytes in use by live heap objects and
-// goroutine stacks. The garbage collector counts all allocations during a cycle
-// as live, so those are subtracted.
+// liveHeapAndStackBytes returns the number of bytes in use by live heap objects
+// and goroutine stacks. The garbage collector counts all allocations during a
+// cycle as live, so those are subtracted.
 func liveHeapAndStackBytes() int64 {
 	read := func(name string) int64 {
 		sample := []metrics.Sample{{Name: name}}

@@ -212,8 +212,8 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	testutil.Eventually(t, "nothing is left of it all", m.checkGaugesZero)
 }
 
-// checkIdle returns an error if any gauge of in-flight requests, connections or
-// buffered bytes is not zero.
+// checkGaugesZero returns an error if any gauge of in-flight requests,
+// connections or buffered bytes is not zero.
 func (m *testMesh) checkGaugesZero() error {
 	var b strings.Builder
 	if err := m.server.Registry().WriteProxy(&b); err != nil {

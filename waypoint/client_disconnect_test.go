@@ -125,9 +125,10 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-// sendAndDisconnect writes bytes to a new tunnel, waits for response if it is
-// not empty, and then disconnects as ztunnel would. It returns an error if the
-// waypoint ends the tunnel in a way that ztunnel logs as an error.
+// sendAndDisconnect opens a tunnel to the given address, writes the string
+// bytes to it, and then disconnects as ztunnel would. If the argument response
+// is not empty, it waits for that response before it disconnects. It returns an
+// error if the waypoint ends the tunnel in a way that ztunnel logs as an error.
 func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) error {
 	s, err := m.newHBONEClient("sleep").conn.Open()
 	testutil.NoError(t, err)

@@ -26,7 +26,8 @@ import (
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 )
 
-// A featureKind classifies a configFeature by how the waypoint handles it.
+// A featureSupportKind classifies a configFeature by how the waypoint handles
+// it.
 type featureSupportKind uint8
 
 const (
@@ -47,14 +48,14 @@ type configFeature struct {
 	effect           inFlightEffect
 }
 
-// A featureEffect describes how adding a configFeature affects in-flight
+// An inFlightEffect describes how adding a configFeature affects in-flight
 // requests.
 type inFlightEffect uint8
 
 const (
 	effectOther inFlightEffect = iota
-	// effectGuard marks a filter that could reject requests. callCounts counts
-	// its calls.
+	// effectGuard marks a filter that could reject requests. filterCallCounts
+	// counts its calls.
 	effectGuard
 	effectRewrite // a filter that changes request headers
 	// effectRouteOnly marks an unsupported route, which fails closed only for
@@ -62,8 +63,8 @@ const (
 	effectRouteOnly
 )
 
-// namesWithEffect returns the names of the features in s that have one of the
-// given effects.
+// namesWithEffect returns the names of the features in s whose effect on
+// in-flight requests is one of the given effects.
 func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.effect) {
@@ -73,8 +74,8 @@ func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []s
 	return names
 }
 
-// A featureList is the configuration of a service. It lists the features in the
-// order in which they are applied.
+// A configFeatureList is the configuration of a service. It lists the features
+// in the order in which they are applied.
 type configFeatureList []*configFeature
 
 func (s configFeatureList) String() string { return strings.Join(s.names(nil), ", ") }
@@ -214,8 +215,8 @@ var serviceFeatures = []configFeature{
 	}, nil, effectOther},
 }
 
-// connectFeatures are the features for the connect_terminate listener, which
-// all tunnels pass through.
+// connectListenerFeatures are the features for the connect_terminate listener,
+// which all tunnels pass through.
 var connectListenerFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
@@ -316,7 +317,7 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
 }
 
-// setWhoHeaderFilter returns a filter configuration that sets the x-who request
+// xWhoHeaderFilter returns a filter configuration that sets the x-who request
 // header to the given value.
 func xWhoHeaderFilter(who string) proto.Message {
 	return &mutationv3.HeaderMutation{

@@ -15,7 +15,7 @@ import (
 	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// callCounts records how often the counting filters and the authorization
+// filterCallCounts records how often the counting filters and the authorization
 // service have seen each request, by the request's X-Id header.
 type filterCallCounts struct {
 	mu          sync.Mutex
@@ -31,8 +31,8 @@ func (c *filterCallCounts) add(id, part string) {
 	c.byRequestID[id][part]++
 }
 
-// countCalls installs the counting middleware and the authorization service
-// that the guard features use. It returns their call counts.
+// countFilterCalls installs the counting middleware and the authorization
+// service that the guard features use. It returns their call counts.
 func (m *testMesh) countFilterCalls() *filterCallCounts {
 	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
 	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
@@ -50,8 +50,9 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 	return c
 }
 
-// checkGuardCalls returns an error unless each guard of the configuration that
-// admitted s has seen the session exactly once, and no other guard has seen it.
+// checkGuardCalls returns an error unless each guard filter (a filter that can
+// reject requests) of the configuration that admitted the session s has seen it
+// exactly once. No other guard filter may have seen the session.
 func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.admittingConfig {
@@ -77,9 +78,10 @@ const (
 	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
 )
 
-// expectedOutcome returns the required effect of the last push on the open
-// session of the given kind to s. fresh is the result of the same request on a
-// waypoint that started with the new configuration.
+// expectedOutcome returns the required effect of the last configuration push on
+// the open session of the given kind to the Service s. freshResult is the
+// result of the same request on a waypoint that started with the new
+// configuration.
 func (x *pushSimulation) expectedOutcome(
 	kind string, s *simulatedService, freshResult sessionAdmissionResult,
 ) sessionOutcome {
@@ -117,10 +119,10 @@ func (x *pushSimulation) expectedOutcome(
 	return sessionContinues
 }
 
-// checkSessions verifies the outcome of the service's sessions that were open
+// checkSessions verifies the outcome of the Service's sessions that were open
 // during the push, and then opens the missing sessions. c is a client of a
-// freshly started waypoint. long holds the clients of the waypoint that
-// received the push, by session kind.
+// freshly started waypoint. existingClients holds the clients of the waypoint
+// that received the push, by session kind.
 func (x *pushSimulation) checkSessions(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {

@@ -335,8 +335,8 @@ func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *liste
 	return l
 }
 
-// mutateFeatures returns a random configuration to push after s. The result
-// often differs only slightly from s.
+// mutateFeatures returns a random configuration to push after the configuration
+// s. The result often differs only slightly from s.
 func (x *pushSimulation) mutateFeatures(s configFeatureList) configFeatureList {
 	s = slices.Clone(s)
 	at := x.rng.IntN(len(s) + 1)

@@ -24,8 +24,8 @@ type echoSession struct {
 	admittingConfig         configFeatureList
 }
 
-// An admissionResult describes whether a waypoint accepted a new session, and
-// if not, how it ended the session.
+// A sessionAdmissionResult describes whether a waypoint accepted a new session,
+// and if not, how it ended the session.
 type sessionAdmissionResult string
 
 const (
@@ -161,7 +161,7 @@ func (s *echoSession) echo() error {
 	return err
 }
 
-// wantReset waits for the waypoint to reset s. It returns an error if s
+// waitForReset waits for the waypoint to reset s. It returns an error if s
 // receives more data or is still open after 10 seconds.
 func (s *echoSession) waitForReset() error {
 	late := time.AfterFunc(10*time.Second, s.close)

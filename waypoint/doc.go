@@ -16,7 +16,7 @@
 // # Configuration updates
 //
 // Package push validates the resources that istiod sends and compiles them with
-// package config, using the options in compiler.go. The result is a
+// package config, using the options in compiler_options.go. The result is a
 // [compiled.Config]. The active configuration is stored in an atomic pointer. A
 // tunnel loads the pointer when it opens and whenever the configuration may
 // have changed: for each request (HTTP), or when a new configuration becomes
@@ -25,12 +25,12 @@
 //
 // # Supporting files
 //
-//	workloads.go  peer metadata from istiod's workload discovery
+//	peer_resolver.go  peer metadata from istiod's workload discovery
 //	telemetry.go  metrics, access logs, spans and the failure log
 //	metrics.go    the proxy's own waypoint_* metrics
-//	ready.go      the readiness check
+//	readiness.go      the readiness check
 //	drain.go      graceful shutdown, from SIGTERM to exit
-//	adminview.go  accessors for the admin server
+//	admin_accessors.go  accessors for the admin server
 //	dryrun.go     compiling a configuration without serving traffic
 //
 // Package identity manages certificates, and package problems tracks the

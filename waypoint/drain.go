@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
 
-// defaultGracePeriod is the default of ProxyConfig.terminationDrainDuration.
+// defaultDrainGracePeriod is the default of
+// ProxyConfig.terminationDrainDuration.
 const defaultDrainGracePeriod = 5 * time.Second
 
 func (s *Server) drainGracePeriod() time.Duration {

@@ -14,11 +14,11 @@ import (
 	fileaccesslogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 )
 
-// DryRun compiles res as a waypoint with the node c.Node would, without serving
-// traffic. It assumes that all secrets exist. It returns the
-// unsupported-configuration report and the report's findings for each part of
-// the configuration. Only the Node, Compressors and Extensions fields of c are
-// used.
+// DryRun compiles the xDS resources res without serving traffic, as a waypoint
+// with the node c.Node would compile them. It assumes that all secrets exist.
+// It returns the unsupported-configuration report and the report's findings for
+// each part of the configuration. Only the Node, Compressors and Extensions
+// fields of c are used.
 func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFinding, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
@@ -41,8 +41,8 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFindi
 	return report, compiler.UnsupportedFieldFindings(), nil
 }
 
-// redirectToDevNull returns a copy of list in which every file logger writes to
-// [os.DevNull]. The configured paths belong to another machine.
+// redirectLogsToDevNull returns a copy of list in which every file logger
+// writes to [os.DevNull]. The configured paths belong to another machine.
 func redirectLogsToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	out := make([]*accesslogv3.AccessLog, len(list))
 	for i, l := range list {

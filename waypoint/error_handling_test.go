@@ -33,8 +33,8 @@ const (
 	httpClusterName = httpChainName
 )
 
-// editHTTP returns a listener edit that applies edit to the HTTP connection
-// manager of httpChain.
+// editHTTPManager returns a listener edit that applies edit to the HTTP
+// connection manager of httpChainName.
 func editHTTPManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {

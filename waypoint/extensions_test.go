@@ -157,9 +157,9 @@ type panickingCollector struct{ prometheus.Collector }
 
 func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken collector") }
 
-// wasmFilter returns a Wasm filter configuration for the module in code. The
-// plugin gets name as its configuration, which the test plugin uses as its
-// greeting.
+// wasmFilter returns the configuration of a Wasm filter that runs the module
+// from the data source code. The argument name becomes the plugin's
+// configuration, which the test plugin uses as its greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: name, Configuration: mustPackAny(wrapperspb.String(name)),
@@ -173,9 +173,9 @@ func wasmModuleFileSource(name string) *corev3.AsyncDataSource {
 	}}}
 }
 
-// startModuleServer starts an HTTP server that serves the test plugin. A
-// download of /stalled sends on requested and then blocks until release is
-// closed.
+// startWasmModuleServer starts an HTTP server that serves the test Wasm plugin.
+// A download of /stalled sends on the channel requested, and then blocks until
+// the channel release is closed.
 func startWasmModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")

@@ -25,8 +25,9 @@ import (
 	procv3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// A scriptedProcessor is an ext_proc service that replies to each message with
-// the next element of responses. After the last response, it stops reading.
+// A scriptedExtProcServer is an ext_proc service that replies to each message
+// with the next element of responses. After the last response, it stops
+// reading.
 type scriptedExtProcServer struct {
 	procv3.UnimplementedExternalProcessorServer
 	responses []*procv3.ProcessingResponse
@@ -45,16 +46,16 @@ func (p scriptedExtProcServer) Process(s procv3.ExternalProcessor_ProcessServer)
 	return nil
 }
 
-// prependFilter inserts an HTTP filter before all others.
+// prependHTTPFilter inserts an HTTP filter before all others.
 func (m *testMesh) prependHTTPFilter(name string, config proto.Message) {
 	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
 	}))
 }
 
-// addProcessor starts a scriptedProcessor with the given responses and adds an
-// ext_proc filter that calls it. fields holds additional filter settings. Both
-// fields and responses are in JSON.
+// addExtProcFilter starts a scriptedExtProcServer with the given responses and
+// adds an ext_proc filter that calls it. fields holds additional filter
+// settings. Both fields and responses are in JSON.
 func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
 	var p scriptedExtProcServer
 	for _, r := range responses {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// watchMessageSize is the size in bytes of each message that the test's gRPC
+// streamMessageBytes is the size in bytes of each message that the test's gRPC
 // server streams to a client.
 const streamMessageBytes = 32 << 10
 
@@ -44,10 +44,10 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 	checkSlowStreamSurvives(t, func(c net.Conn) { conns.conns <- c })
 }
 
-// checkSlowWatch slowly reads a long gRPC stream while another client's stream
-// is idle, and verifies that both streams survive. The server, which serve
-// runs, has a delay of 15 ms. For each number that the server receives, it must
-// send that many messages.
+// checkSlowStreamSurvives slowly reads a long gRPC stream while another
+// client's stream is idle, and verifies that both streams survive. The function
+// serve runs the gRPC server, on a connection with a delay of 15 ms. For each
+// number that the server receives, it must send that many messages.
 func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 	const messages, readSlowly = 300, 100
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)

@@ -11,9 +11,10 @@ import (
 // History returns the recent traffic of each Service, for the admin UI.
 func (s *Server) TrafficHistory() *history.Recorder { return &s.trafficHistory }
 
-// markChanges records in the history which filter chains and clusters differ
-// between old and next. Only the named clusters can differ. The compiler reuses
-// unchanged chains and clusters, so comparing pointers is enough.
+// recordConfigChanges records in the traffic history which filter chains and
+// clusters differ between oldConfig and newConfig. Only the clusters named in
+// the argument clusters can differ. The compiler reuses unchanged chains and
+// clusters, so comparing pointers is enough.
 func (s *Server) recordConfigChanges(oldConfig, newConfig *compiled.Config, clusters iter.Seq[string]) {
 	if oldConfig == nil || s.trafficHistory.IsEmpty() {
 		return

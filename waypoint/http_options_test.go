@@ -58,9 +58,9 @@ func (m *testMesh) editClusterHTTP1Options(
 	m.ads.setResource(name, &c)
 }
 
-// startRawPod starts a pod that replies to each request with the literal bytes
-// of response. The returned channel receives the first ten request header
-// blocks.
+// startRawResponsePod starts a pod that replies to each request with the
+// literal bytes of response. The returned channel receives the first ten
+// request header blocks.
 func (m *testMesh) startRawResponsePod(response string) <-chan string {
 	heads := make(chan string, 10)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {

@@ -114,7 +114,7 @@ func countHTTP1Goroutines() int {
 	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
 }
 
-// waitUntilAllParked waits until no tunnel holds a goroutine.
+// waitUntilTunnelsParked waits until no tunnel holds a goroutine.
 func waitUntilTunnelsParked(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {

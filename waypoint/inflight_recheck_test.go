@@ -78,13 +78,14 @@ func luaScript(source string) *luav3.Lua {
 	}
 }
 
-// withUnrelatedRoute returns a listener edit that adds a route that no request
-// in these tests matches.
+// addUnrelatedRouteEdit returns a listener edit that adds a route that no
+// request in these tests matches.
 func addUnrelatedRouteEdit() func(*listenerv3.Listener) {
 	return editHTTPManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
-// denyTCP returns a listener edit that denies all connections to the TCP port.
+// denyTCPEdit returns a listener edit that denies all connections to the TCP
+// port.
 func denyTCPEdit(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
@@ -94,7 +95,7 @@ func denyTCPEdit(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// wantReset waits until reading from r fails.
+// waitForReadError waits until reading from r fails.
 func waitForReadError(t *testing.T, r io.Reader) {
 	t.Helper()
 	failed := make(chan error, 1)

@@ -27,8 +27,8 @@ func (m *testMesh) newHBONEClient(sa string) *hboneClient {
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
-// newDirectClient returns a client that connects directly to the HBONE port of
-// pod, bypassing the waypoint.
+// newDirectPodClient returns a client that connects directly to the HBONE port
+// of pod, bypassing the waypoint.
 func (m *testMesh) newDirectPodClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
@@ -108,10 +108,10 @@ func doRequest(t *testing.T, c *http.Client, method, url, body string) (int, str
 	return resp.StatusCode, string(b)
 }
 
-// ignoreWriteErrors is a connection whose writes always succeed. If the proxy
-// responds during an upload and closes the connection, net/http returns either
-// the response or the write error, whichever it sees first. A connection that
-// really failed still fails the next read.
+// writeErrorIgnoringConn is a connection whose writes always succeed. If the
+// proxy responds during an upload and closes the connection, net/http returns
+// either the response or the write error, whichever it sees first. A connection
+// that really failed still fails the next read.
 type writeErrorIgnoringConn struct{ net.Conn }
 
 func (c writeErrorIgnoringConn) Write(b []byte) (int, error) {

@@ -59,9 +59,9 @@ type testMesh struct {
 	connLifetime     compiled.ConnectionLifetime
 	drainTime        time.Duration // see Config.DrainTime
 	windowBudget     int64         // see Config.WindowBudget
-	// beforeCertificate, if non-nil, runs concurrently with the waypoint, which
-	// gets its certificate only after the function returns. If it is nil, the
-	// waypoint starts with a certificate.
+	// beforeCertificateHook, if non-nil, runs concurrently with the waypoint,
+	// which gets its certificate only after the function returns. If it is nil,
+	// the waypoint starts with a certificate.
 	beforeCertificateHook func()
 	stopWaypoint          context.CancelFunc
 	runResult             chan error
@@ -77,7 +77,8 @@ func newTestMesh(t *testing.T) *testMesh {
 	return m
 }
 
-// start runs a waypoint against the control plane and waits until it is ready.
+// startWaypoint runs a waypoint against the control plane and waits until it is
+// ready.
 func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 	m.t.Helper()
 	store := identity.NewStore(identity.StoreOptions{})
@@ -248,8 +249,8 @@ func bridgeTunnel(t message.Conn, app func(net.Conn)) {
 	_ = tcp.Close()
 }
 
-// httpApp returns a function that serves HTTP/1.1 and h2c on a connection,
-// using net/http and the handler h.
+// httpConnHandler returns a function that serves HTTP/1.1 and h2c on a
+// connection, using net/http and the handler h.
 func httpConnHandler(h http.Handler) func(net.Conn) {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
@@ -388,7 +389,7 @@ func resourceName(m proto.Message) string {
 	return ""
 }
 
-// set publishes m under the given resource name.
+// setResource publishes m under the given resource name.
 func (a *fakeADS) setResource(name string, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	testutil.NoError(a.t, err)
@@ -406,7 +407,7 @@ func (a *fakeADS) setRawResource(name, typeURL string, b []byte) {
 	a.resourcesChanged = make(chan struct{})
 }
 
-// removeAll removes all resources of a type and returns them.
+// removeAllOfType removes all resources of a type and returns them.
 func (a *fakeADS) removeAllOfType(typeURL string) map[string]*anypb.Any {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -417,7 +418,7 @@ func (a *fakeADS) removeAllOfType(typeURL string) map[string]*anypb.Any {
 	return was
 }
 
-// remove deletes the named resource and notifies subscribers.
+// removeResource deletes the named resource and notifies subscribers.
 func (a *fakeADS) removeResource(typeURL, name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -426,8 +427,8 @@ func (a *fakeADS) removeResource(typeURL, name string) {
 	a.resourcesChanged = make(chan struct{})
 }
 
-// withhold stops the server from sending the endpoints or the extension config
-// with the given name.
+// withholdResource stops the server from sending the endpoints or the extension
+// config with the given name.
 func (a *fakeADS) withholdResource(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -272,7 +272,7 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
-// maxUnappliedSeries limits the number of waypoint_config_behind_seconds
+// maxUnappliedConfigSeries limits the number of waypoint_config_behind_seconds
 // series, because a single misconfiguration can affect all services.
 const maxUnappliedConfigSeries = 100
 

@@ -54,8 +54,8 @@ func denyRules(path string) *rbacv3.RBAC {
 		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
-// denyRequests returns a listener edit that denies requests for path in every
-// HTTP connection manager.
+// denyRequestsEdit returns a listener edit that denies requests for path in
+// every HTTP connection manager.
 func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -75,7 +75,7 @@ func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 	}
 }
 
-// denyConnections returns a listener edit that denies all connections,
+// denyConnectionsEdit returns a listener edit that denies all connections,
 // including those to HTTP filter chains.
 func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
@@ -89,7 +89,7 @@ func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// withoutService returns a listener edit that removes the sample Service by
+// removeServiceEdit returns a listener edit that removes the sample Service by
 // replacing its VIP with another address.
 func removeServiceEdit(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {

@@ -80,8 +80,8 @@ func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerIn
 	})
 }
 
-// loadOrParse returns the cached peer for cacheKey, and calls parse to create
-// it if necessary. Equal keys yield the same pointer.
+// loadOrParsePeer returns the cached peer for cacheKey, and calls parse to
+// create it if necessary. Equal keys yield the same pointer.
 func (t *peerResolver) loadOrParsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
 	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)

@@ -27,8 +27,8 @@ var simpleGETResponse = append(
 	[]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
 		"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, simpleResponseBodySize)...)
 
-// servePlainResponses responds to each request on c with plainResponse. It does
-// not allocate per request.
+// serveSimpleResponses responds to each request on c with simpleGETResponse. It
+// does not allocate per request.
 func serveSimpleResponses(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	buf := make([]byte, 4<<10)
@@ -47,8 +47,8 @@ func serveSimpleResponses(c net.Conn) {
 	}
 }
 
-// sendPlainRequests sends plainRequest on c and reads the response, n times. It
-// allocates almost nothing.
+// sendSimpleRequests sends simpleGETRequest on c and reads the response, n
+// times. It allocates almost nothing.
 func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 	request, buf := []byte(simpleGETRequest), make([]byte, 4<<10)
 	for range n {

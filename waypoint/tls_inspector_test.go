@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// withTLSInspector adds a tls_inspector listener filter to l, as istiod does
+// addTLSInspector adds a tls_inspector listener filter to l, as istiod does
 // when a service has a TLS port.
 func addTLSInspector(l *listenerv3.Listener) {
 	a, _ := anypb.New(&tlsinspectorv3.TlsInspector{}) // an empty message
@@ -36,7 +36,7 @@ func addTLSInspector(l *listenerv3.Listener) {
 	})
 }
 
-// denySNI returns a listener edit that adds a DENY policy for the given
+// denySNIEdit returns a listener edit that adds a DENY policy for the given
 // connection.sni value to each TCP filter chain.
 func denySNIEdit(t *testing.T, name string) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
@@ -89,9 +89,9 @@ func clientHelloFor(name string) string {
 const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
 	"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
-// readGreeting opens a tunnel to a serveGreeter backend at the address to. It
-// returns the connection, a reader for it and the first line received. The line
-// is empty if no greeting arrives.
+// readGreeting opens a tunnel to the serveGreeter backend at the given address.
+// It returns the connection, a reader for the connection and the first line
+// received. The line is empty if no greeting arrives.
 func readGreeting(t *testing.T, c *hboneClient, to string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := c.openTunnel(to)

@@ -29,9 +29,9 @@ import (
 // connections are in use.
 
 // startTLSPod starts a pod that serves h both in plaintext and over TLS with
-// the identity id. The pod is at podV1 behind HBONE if behindHBONE is true, and
-// at podV2 without HBONE otherwise. The returned counter counts the plaintext
-// requests that have an "after" header.
+// the identity id. The pod is at podV1IP behind HBONE if behindHBONE is true,
+// and at podV2IP without HBONE otherwise. The returned counter counts the
+// plaintext requests that have an "after" header.
 func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)
@@ -83,8 +83,8 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 	return plain
 }
 
-// originateTLS configures cluster to use TLS to its endpoints, inside their
-// tunnels. If edit is non-nil, it modifies the TLS context.
+// enableUpstreamTLS configures cluster to use TLS to its endpoints, inside
+// their tunnels. If edit is non-nil, it modifies the TLS context.
 func (m *testMesh) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
@@ -113,8 +113,8 @@ func (m *testMesh) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTl
 	m.ads.setResource(cluster, &c)
 }
 
-// startLoad sends requests continuously from several clients, so that some
-// connection is always busy. Requests sent after afterPush is set carry an
+// startRequestLoad sends requests continuously from several clients, so that
+// some connection is always busy. Requests sent after afterPush is set carry an
 // "after" header. The returned function stops the load and returns the number
 // of failed requests.
 func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func() (failed int64)) {

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// withPlugin adds a Wasm filter whose configuration is delivered separately
-// through ECDS, as istiod does for plugins.
+// addWasmPluginFilter adds a Wasm filter whose configuration is delivered
+// separately through ECDS, as istiod does for plugins.
 func addWasmPluginFilter(l *listenerv3.Listener) {
 	editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{
@@ -37,8 +37,9 @@ func addWasmPluginFilter(l *listenerv3.Listener) {
 	})(l)
 }
 
-// pushPlugin publishes the ECDS configuration for the filter that withPlugin
-// adds. The plugin's module is at url, and greeting is its configuration.
+// pushWasmPluginConfig publishes the ECDS configuration for the filter that
+// addWasmPluginFilter adds. The plugin's module is at url, and greeting is its
+// configuration.
 func (m *testMesh) pushWasmPluginConfig(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))

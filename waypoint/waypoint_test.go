@@ -27,7 +27,7 @@ import (
 )
 
 // These are the addresses in the sample configuration. It has one service with
-// four ports, a pod behind HBONE (podV1) and a plaintext pod (podV2).
+// four ports, a pod behind HBONE (podV1IP) and a plaintext pod (podV2IP).
 const (
 	sampleServiceIP    = "10.96.244.186"
 	httpServiceAddr    = sampleServiceIP + ":5000"
@@ -72,8 +72,8 @@ func (m *testMesh) editListener(name string, edit ...func(*listenerv3.Listener))
 	m.ads.setResource(name, &l)
 }
 
-// withoutTimeouts disables the timeouts of all routes in l. Transferring 100 MB
-// takes longer than their 5 seconds under the race detector.
+// disableRouteTimeouts disables the timeouts of all routes in l. Transferring
+// 100 MB takes longer than their 5 seconds under the race detector.
 func disableRouteTimeouts(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		for _, f := range c.GetFilters() {
@@ -95,7 +95,7 @@ func disableRouteTimeouts(l *listenerv3.Listener) {
 	}
 }
 
-// withoutPolicy removes the HTTP and network RBAC filters from l.
+// removeRBACFilters removes the HTTP and network RBAC filters from l.
 func removeRBACFilters(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		var keep []*listenerv3.Filter
@@ -455,10 +455,10 @@ func TestLargeBodies(t *testing.T) {
 	}
 }
 
-// A patternReader is an endless reader of bytes that are not all equal.
+// A bytePatternReader is an endless reader of bytes that are not all equal.
 type bytePatternReader struct{}
 
-// patternBlock is the data that a patternReader repeats.
+// bytePatternBlock is the data that a bytePatternReader repeats.
 var bytePatternBlock = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)

@@ -67,9 +67,9 @@ const (
 	anyValueField   = 2
 )
 
-// decodeResponse decodes a response whose wire form is raw followed by last.
-// Resource values that lie entirely within raw are not copied, and point into
-// raw.
+// decodeResponse decodes a serialized DeltaDiscoveryResponse that is split
+// across two slices, raw and last, in that order. Resource values that lie
+// entirely within the first slice are not copied, and point into it.
 func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) error {
 	// Copy the field that spans the two buffers.
 	if len(last) > 0 {

@@ -1,7 +1,7 @@
 // Package xdsclient maintains one delta ADS stream to a control plane (istiod)
 // and caches the resources received on it.
 //
-// The package has two parts. A state machine without I/O (machine.go,
+// The package has two parts. A state machine without I/O (state_machine.go,
 // subscription.go and response.go) tracks the subscriptions, the accepted
 // resources and the next requests to send; the files in testdata walk through
 // its behavior. A thin layer around it (client.go and dial.go) connects,

@@ -39,9 +39,10 @@ const (
 	// largeBlockSize is only reserved address space. Pages that are never
 	// touched use no memory.
 	largeBlockSize = 128 << 20
-	// maxSharedBytes is the amount of a block after which the next message
-	// starts in another block. Consecutive large messages thus alternate
-	// between two blocks, and each block uses no more memory than one message.
+	// blockSwitchThresholdBytes is the amount of a block after which the next
+	// message starts in another block. Consecutive large messages thus
+	// alternate between two blocks, and each block uses no more memory than one
+	// message.
 	blockSwitchThresholdBytes = 16 << 20
 	// blockIdleTimeout is how long an unused large block is kept. It covers the
 	// gap between services that are added in succession, which is when large
@@ -63,7 +64,7 @@ func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
 
-// A blockList holds the large blocks of a framePool, which are allocated
+// A memBlockList holds the large blocks of a framePool, which are allocated
 // outside the Go heap.
 type memBlockList struct{ list []*memBlock }
 
@@ -183,8 +184,8 @@ func contiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) 
 	return b, nil
 }
 
-// isAdjacent reports whether b starts exactly where a ends, within the same
-// block.
+// isAdjacent reports whether the second slice starts exactly where the first
+// ends, within the same memory block.
 func isAdjacent(a, b []byte) bool {
 	return len(b) > 0 && cap(a) >= len(a)+len(b) && &a[:len(a)+1][len(a)] == &b[0]
 }
@@ -219,8 +220,8 @@ func (f *framePool) scheduleTrim() {
 	}
 }
 
-// trim returns the large blocks that have no buffers in use to the operating
-// system.
+// releaseIdleBlocks returns the large blocks that have no buffers in use to the
+// operating system.
 func (f *framePool) releaseIdleBlocks() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

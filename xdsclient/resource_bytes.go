@@ -15,7 +15,7 @@ const (
 	// largeValueBytes is the size at or above which a message is stored as
 	// separate fields in Resource.Fields.
 	largeValueBytes = 1 << 20
-	// fieldLookahead is the number of the previous version's fields that
+	// fieldMatchLookahead is the number of the previous version's fields that
 	// shareFields searches for a match. If that many consecutive fields were
 	// removed, the fields after them are treated as new.
 	fieldMatchLookahead = 8
@@ -56,9 +56,9 @@ func (r *Resource) equalsBytes(value []byte) bool {
 	return true
 }
 
-// setValue stores a copy of the serialized message value in r. For a large
-// message, the fields that are unchanged from the accepted version in cached
-// are shared instead of copied. cached may be nil.
+// setValue stores a copy of the serialized message in r. For a large message,
+// the fields that are unchanged from the accepted version in the given cache
+// entry are shared instead of copied. The cache entry may be nil.
 func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	if len(value) >= largeValueBytes {
 		if cached != nil && cached.accepted != nil {

@@ -15,9 +15,9 @@ type inflightResponse struct {
 	subscription *subscription
 	response     *discoveryv3.DeltaDiscoveryResponse
 	update       *Update
-	// candidates holds the resources that finish will add to the cache: those
-	// in update, and the malformed ones. rejected holds the reasons for the
-	// malformed ones.
+	// resourcesToCache holds the resources that finish will add to the cache:
+	// those in update, and the malformed ones. rejected holds the reasons for
+	// the malformed ones.
 	resourcesToCache []*Resource
 	rejected         []Rejection
 }
@@ -95,8 +95,8 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 }
 
 // classifyResource determines whether r is unchanged, changed or malformed, and
-// records the result in f. If ambiguous is not empty, it is the reason for
-// rejecting r's name as ambiguous.
+// records the result in f. If the string argument ambiguous is not empty, r is
+// rejected because its name is ambiguous, with that string as the reason.
 func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -250,10 +250,10 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 	}
 }
 
-// dropNeverAccepted removes the cache entries of resources that were rejected
-// and never accepted. The server does not know that the client remembers them,
-// so it would not report their removal after a reconnect. If they still exist,
-// the first response on the new stream includes them again.
+// dropNeverAcceptedEntries removes the cache entries of resources that were
+// rejected and never accepted. The server does not know that the client
+// remembers them, so it would not report their removal after a reconnect. If
+// they still exist, the first response on the new stream includes them again.
 func (s *subscription) dropNeverAcceptedEntries() {
 	for name, e := range s.entries {
 		if e.accepted == nil {
@@ -272,8 +272,8 @@ func (s *subscription) toCachedForm(r *Resource) *Resource {
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version, Value: sum[:]}
 }
 
-// isUnchanged reports whether value is the same message as the cached resource
-// kept. For a digest-only type it compares digests.
+// isUnchanged reports whether the serialized message value equals the given
+// cached resource. For a type in [Config.DigestOnly] it compares digests.
 func (s *subscription) isUnchanged(kept *Resource, value []byte) bool {
 	if s.digestOnly {
 		sum := sha256.Sum256(value)

@@ -170,8 +170,8 @@ func withPath(r *http.Request, path, query string) (*http.Request, *requestError
 	return &out, nil
 }
 
-// destination returns the local address that the client connected to, with the
-// port replaced by o.Port if that is set. It returns the zero value if the
+// destinationAddr returns the local address that the client connected to, with
+// the port replaced by o.Port if that is set. It returns the zero value if the
 // address is unknown.
 func (o *Options) destinationAddr(r *http.Request) netip.AddrPort {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
@@ -189,8 +189,9 @@ func (o *Options) destinationAddr(r *http.Request) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), port)
 }
 
-// setClientAddresses stores in into the address of the connection's peer and,
-// if that peer is a trusted proxy, the client address from x-forwarded-for.
+// setClientAddresses sets the client addresses of attributes from r. They are
+// the address of the connection's peer and, if that peer is a trusted proxy,
+// the client address from x-forwarded-for.
 func (o *Options) setClientAddresses(r *http.Request, attributes *authz.Request) {
 	peer, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {

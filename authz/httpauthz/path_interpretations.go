@@ -32,9 +32,10 @@ type pathInterpretations struct {
 // Apache accept request lines of up to 8 KiB.
 const maxAmbiguousPathLength = 8 << 10
 
-// interpretPath returns the interpretations of normal, a path that has been
-// normalized as in the mesh. It returns false if the path is ambiguous and too
-// long, or if one of its interpretations is not a valid path.
+// interpretPath returns the paths that a handler might derive from the path
+// normalized, to which the mesh's normalization has been applied. It returns
+// false if the path is ambiguous and too long, or if one of its interpretations
+// is not a valid path.
 func interpretPath(normalized string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normalized) {
@@ -64,8 +65,8 @@ func interpretPath(normalized string) (pathInterpretations, bool) {
 	return r, true
 }
 
-// literalEscaper escapes the characters of a decoded path that would otherwise
-// be read as URL syntax and that pathnorm does not escape itself.
+// decodedPathEscaper escapes the characters of a decoded path that would
+// otherwise be read as URL syntax and that pathnorm does not escape itself.
 var decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
 // isUnambiguousPath reports whether every handler interprets p in the same way.
@@ -84,10 +85,10 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addSpellings adds the decoded path text to r.spellings, both as is and in the
+// addSpellings adds text, a decoded path, to r.spellings, both as is and in the
 // escaped forms that applications produce. Code that escapes whole URLs leaves
 // reserved characters unescaped, and code that escapes single segments escapes
-// them too. A spelling that equals normal is skipped.
+// them too. A spelling that equals the normalized path is skipped.
 func (r *pathInterpretations) addSpellings(normalized, text string) {
 	add := func(s string) {
 		if s != normalized && !slices.Contains(r.spellings, s) {

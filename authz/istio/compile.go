@@ -259,8 +259,9 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// ensureRules returns the shadow rules of p if dryRun is set, and the enforced
-// rules otherwise. It creates them with the given action if they are nil.
+// ensureRuleSet returns the shadow rules of p if dryRun is set, and the
+// enforced rules otherwise. It creates them with the given action if they are
+// nil.
 func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
@@ -272,8 +273,9 @@ func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBA
 	return *rules
 }
 
-// translatePolicy translates each rule of p and stores it in into, under the
-// rule's key preceded by prefix.
+// translatePolicy translates each rule of p to an RBAC policy and adds it to
+// the rule set into. The name of each RBAC policy is prefix followed by the
+// result of ruleKey.
 func (r *Rules) translatePolicy(p *Policy, t *Target, into *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
 		into.Policies[prefix+p.ruleKey(0)] = neverMatchingPolicy()

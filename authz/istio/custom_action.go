@@ -95,9 +95,9 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 	return nil
 }
 
-// A customGroup holds the CUSTOM policies that share one ext_authz filter. Its
-// rules are split into enforced and dry-run rules as the policies specify,
-// before istiod's quirks are applied.
+// A customPolicyGroup holds the CUSTOM policies that share one ext_authz
+// filter. Its rules are split into enforced and dry-run rules as the policies
+// specify, before istiod's quirks are applied.
 type customPolicyGroup struct {
 	providers []string // sorted
 	rules     Pair
@@ -184,7 +184,7 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	return out
 }
 
-// extAuthzCondition returns the metadata matcher that enables an ext_authz
+// extAuthzEnableMatcher returns the metadata matcher that enables an ext_authz
 // filter. It matches if the named RBAC filter matched a policy whose key starts
 // with policyPrefix.
 func extAuthzEnableMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {

@@ -12,8 +12,8 @@ import (
 // class.
 const gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 
-// eastWestClass is the GatewayClass of gateways between clusters, which ignore
-// namespace-wide policies.
+// eastWestGatewayClass is the GatewayClass of gateways between clusters, which
+// ignore namespace-wide policies.
 const eastWestGatewayClass = "istio-east-west"
 
 // WhoEnforces returns the proxies that enforce p, and any likely

@@ -27,7 +27,7 @@ type meshIndex struct {
 	gatewayAllowedCache     map[gatewayAllowedKey]bool
 }
 
-// An admissionKey identifies a cached result for whether the namespace-wide
+// A gatewayAllowedKey identifies a cached result for whether the namespace-wide
 // ALLOW policies of a namespace allow a gateway as a client.
 type gatewayAllowedKey struct {
 	gateway   *Gateway
@@ -175,9 +175,10 @@ func (e *enforcementQuery) servicesInScope() []*Service {
 	return all
 }
 
-// candidatePolicies returns the policies without targetRefs that may apply to
-// w. The result selecting lists those that select one of the workload's labels.
-// The result plain lists those without selector labels, grouped by namespace.
+// candidatePoliciesForWorkload returns the policies without targetRefs that may
+// apply to w. The first result lists the policies that select one of the
+// workload's labels. The second result lists the policies without selector
+// labels, grouped by namespace.
 func (e *enforcementQuery) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
 	if w.Namespace != e.rootNamespace {

@@ -96,8 +96,8 @@ func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
 	return e.isInScope(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
-// gatewayOf returns the Gateway whose pod w is, or nil if w does not belong to
-// a Gateway.
+// gatewayOf returns the Gateway that the workload w belongs to, or nil if w is
+// not the pod of a Gateway.
 func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
@@ -241,8 +241,8 @@ func (e *enforcementQuery) allowsGateway(g *Gateway) bool {
 	})
 }
 
-// isGatewayAllowedByAll reports whether g is allowed as a client of every one
-// of workloads, either by this policy or by another ALLOW policy.
+// allWorkloadsAllowGateway reports whether g is allowed as a client of every
+// one of workloads, either by this policy or by another ALLOW policy.
 func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
 	if e.allowsGateway(g) {
 		return true
@@ -255,7 +255,7 @@ func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Wor
 	return true
 }
 
-// isGatewayAllowedBy reports whether some ALLOW policy for the workload w
+// workloadAllowsGateway reports whether some ALLOW policy for the workload w
 // allows g as a client.
 func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool { return e.withPolicy(p).isEnforcedAllowFor(w) && e.withPolicy(p).allowsGateway(g) }

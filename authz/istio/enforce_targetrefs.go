@@ -207,8 +207,9 @@ func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
 	}
 }
 
-// allowsBypass reports whether s has workloads in the mesh that any client may
-// connect to directly. It returns false if the mesh's policies are not known.
+// allowsWaypointBypass reports whether s has workloads in the mesh that any
+// client may connect to directly. It returns false if the mesh's policies are
+// not known.
 func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
 	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
 		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)

@@ -23,7 +23,7 @@ const (
 	tcpStatPrefix     = "tcp."
 )
 
-// shadowPrefix returns the shadow_rules_stat_prefix for p. If there are no
+// shadowStatPrefix returns the shadow_rules_stat_prefix for p. If there are no
 // shadow rules, istiod sends the ALLOW prefix regardless of the action.
 func (p Pair) shadowStatPrefix() string {
 	switch p.Shadow.GetAction().String() {
@@ -35,7 +35,7 @@ func (p Pair) shadowStatPrefix() string {
 	return dryRunAllowPrefix
 }
 
-// shadowPrefix returns the prefix of the metadata keys under which the RBAC
+// shadowStatPrefix returns the prefix of the metadata keys under which the RBAC
 // filter passes its result to ext_authz. It is empty if the provider is
 // unusable.
 func (c *Custom) shadowStatPrefix() string {
@@ -54,8 +54,8 @@ type rbacFilter struct {
 	extAuthz         proto.Message // nil if no provider is called
 }
 
-// localFilters returns the filters for the AUDIT, DENY and ALLOW actions, in
-// evaluation order.
+// nonCustomFilters returns the filters for the AUDIT, DENY and ALLOW actions,
+// in evaluation order.
 func (r *Rules) nonCustomFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
@@ -117,8 +117,8 @@ func (r *Rules) Network() []*networkrbacv3.RBAC {
 }
 
 // HTTPFilters returns the filters of an HTTP filter chain, in istiod's order.
-// The RBAC and ext_authz filters of each CUSTOM provider are first. They are
-// followed by the filters in between, which is where istiod puts JWT
+// The RBAC and ext_authz filters of each CUSTOM provider are first. The filters
+// passed as the argument between follow, at the position where istiod puts JWT
 // authentication. The RBAC filters for AUDIT, DENY and ALLOW are last.
 func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 	var out []*hcmv3.HttpFilter

@@ -124,8 +124,8 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 	return c.errs
 }
 
-// A sourcedJWTRule is a JWT rule together with the object that contains it and
-// its field path in that object.
+// A jwtRuleWithOwner is a JWT rule together with the object that contains it
+// and its field path in that object.
 type jwtRuleWithOwner struct {
 	*securityv1beta1.JWTRule
 	owner     *RequestAuthentication

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// A trapKind identifies a kind of policy pitfall. It is an index into
-// trapTemplates.
+// A pitfallKind identifies a kind of policy pitfall. It is an index into
+// pitfallMessageTemplates.
 type pitfallKind uint8
 
 // The kinds of pitfalls are ordered by severity. The first group leaves the
@@ -61,9 +61,9 @@ const (
 	pitfallKindCount // keep last
 )
 
-// trapTemplates holds the ID and the message templates for each kind of
-// pitfall. The placeholders {0}, {1} and so on are replaced with the arguments
-// of enforcementQuery.addTrap.
+// pitfallMessageTemplates holds the ID and the message templates for each kind
+// of pitfall. The placeholders {0}, {1} and so on are replaced with the
+// arguments of enforcementQuery.addPitfall.
 var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 	pitfallServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
@@ -255,7 +255,7 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 		"Label Services or their namespace with istio.io/use-waypoint: {1}."},
 }
 
-// trapIDsBySeverity lists the distinct trap IDs, the most severe first. It
+// pitfallIDsBySeverity lists the distinct trap IDs, the most severe first. It
 // determines the order of Enforcement.Traps.
 var pitfallIDsBySeverity = func() (out []string) {
 	for _, t := range pitfallMessageTemplates {
@@ -269,9 +269,9 @@ var pitfallIDsBySeverity = func() (out []string) {
 // TrapIDs returns all possible values of Pitfall.ID, the most severe first.
 func TrapIDs() []string { return slices.Clone(pitfallIDsBySeverity) }
 
-// addTrap adds a pitfall of the given kind to the result, unless an identical
-// one is already present. The argument field is the path of the affected policy
-// field, and args replace the placeholders in the messages.
+// addPitfall adds a pitfall of the given kind to the result, unless an
+// identical one is already present. The argument field is the path of the
+// affected policy field, and args replace the placeholders in the messages.
 func (e *enforcementQuery) addPitfall(kind pitfallKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {

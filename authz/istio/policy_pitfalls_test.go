@@ -48,8 +48,8 @@ func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	return first
 }
 
-// formatTraps returns the traps of e as a space-separated list, each as id or
-// id@field.
+// formatPitfalls returns the traps of e as a space-separated list, each as id
+// or id@field.
 func formatPitfalls(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {

@@ -32,17 +32,18 @@ type ruleField[M any] struct {
 	values, notValues []string
 	httpOnly          bool
 	buildValueMatcher func(value string) (M, error)
-	// matchAllValues, if set, is used instead of matchValue. It returns a
-	// single matcher for a list of values.
+	// buildListMatcher, if set, is used instead of buildValueMatcher. It
+	// returns a single matcher for a list of values.
 	buildListMatcher func(values []string) (M, error)
-	// matchField, if set, is used instead of matchValue and matchAllValues. It
-	// returns the final matchers for both values and notValues.
+	// buildFieldMatchers, if set, is used instead of buildValueMatcher and
+	// buildListMatcher. It returns the final matchers for both values and
+	// notValues.
 	buildFieldMatchers func(f *ruleField[M]) ([]M, error)
 }
 
-// An unsupportedError reports a field that the selected istiod version does not
-// support. It fails the translation, unlike the errors on which istiod drops a
-// value or a rule.
+// An unsupportedFieldError reports a field that the selected istiod version
+// does not support. It fails the translation, unlike the errors on which istiod
+// drops a value or a rule.
 type unsupportedFieldError struct{ error }
 
 func unsupportedFieldErrorf(format string, args ...any) error {

@@ -39,7 +39,7 @@ func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operati
 	}
 }
 
-// permissionCondition translates c, a condition on an attribute of the
+// translatePermissionCondition translates c, a condition on an attribute of the
 // requested operation. It returns false if the condition tests any other
 // attribute.
 func translatePermissionCondition(

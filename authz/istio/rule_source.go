@@ -58,8 +58,8 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 	}
 }
 
-// principalCondition translates c, a condition on an attribute of the client.
-// It returns false if istiod does not recognize the attribute.
+// translatePrincipalCondition translates c, a condition on an attribute of the
+// client. It returns false if istiod does not recognize the attribute.
 func (t *ruleTranslator) translatePrincipalCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Principal], ok bool) {
@@ -166,11 +166,12 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// regexLiteral returns v as a literal for use in a regular expression, escaping
-// it if quoted is true. Older istiod releases do not escape such values, so "."
-// and "|" act as operators (CVE-2026-39350). For those releases, regexLiteral
-// returns v unchanged too, and adds a note that recommends the releases listed
-// in since.
+// regexLiteral prepares v for use as a literal in a regular expression. It
+// escapes v if quoted is true, which means that the istiod release escapes such
+// values. Older releases do not, so "." and "|" act as operators
+// (CVE-2026-39350). For an older release, regexLiteral returns v unchanged and
+// adds a note that recommends the fixed releases, which the argument since
+// lists.
 func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || quoted {

@@ -68,7 +68,7 @@ func validatePolicy(p *Policy, v Version) []error {
 	return c.errs
 }
 
-// A validator collects the validation errors of one object.
+// A policyValidator collects the validation errors of one object.
 type policyValidator struct {
 	version   Version
 	wrapError func(error) error // adds the object's name to an error
@@ -81,8 +81,9 @@ func (c *policyValidator) addError(path string, err error) {
 	}
 }
 
-// checkValues validates each of values with check, which may be nil. An empty
-// value is always an error.
+// checkValues validates each string in values by calling the function check,
+// which may be nil. An empty string is always an error. Errors are recorded
+// under the field path path.
 func (c *policyValidator) checkValues(path string, values []string, check func(string) error) {
 	for _, v := range values {
 		if v == "" {
@@ -241,9 +242,9 @@ func (c *policyValidator) checkCondition(path string, w *securityv1beta1.Conditi
 	}
 }
 
-// valueCheckFor returns the validation function for the values of the condition
-// attribute key, or nil if any value is valid. It returns an error if the
-// attribute is invalid or unknown.
+// valueValidatorForKey returns the validation function for the values of the
+// condition attribute key, or nil if any value is valid. It returns an error if
+// the attribute is invalid or unknown.
 func (c *policyValidator) valueValidatorForKey(key string) (func(string) error, error) {
 	unknown := func(hint string) error { return fmt.Errorf("unknown attribute %q%s", key, hint) }
 	switch key {
@@ -295,8 +296,8 @@ func validatePort(v string) error {
 	return err
 }
 
-// validateAccountCount enforces the API's limit of 16 service accounts per
-// list.
+// validateServiceAccountCount enforces the API's limit of 16 service accounts
+// per list.
 func validateServiceAccountCount(list []string) error {
 	if len(list) > 16 {
 		return fmt.Errorf("too many service accounts (%d): at most 16 are allowed", len(list))

@@ -25,8 +25,8 @@ const (
 	V132   Version = 32 << 8
 )
 
-// oldestVersion is the first release with service waypoints in their current
-// form. latestKnownVersion is the last release whose release notes were
+// oldestSupportedVersion is the first release with service waypoints in their
+// current form. latestKnownVersion is the last release whose release notes were
 // reviewed.
 const (
 	oldestSupportedVersion = V124
@@ -93,10 +93,10 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// hasChangeFrom reports whether v includes a change that first appeared in the
-// given releases. For a backported fix, pass the first fixed release of each
-// minor version, oldest first. All minor versions after the last one listed
-// include the change.
+// includesChangeSince reports whether v includes a change that first appeared
+// in the given releases. For a backported fix, pass the first fixed release of
+// each minor version, oldest first. All minor versions after the last one
+// listed include the change.
 func (v Version) includesChangeSince(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
@@ -117,16 +117,16 @@ func (v Version) supportsServiceAccounts() bool { return v.includesChangeSince(n
 // release v.
 func (v Version) supportsTrustDomains() bool { return v.includesChangeSince(newVersion(30, 2)) }
 
-// scopesGatewayRefs reports whether, in release v, a policy that targets a
-// Gateway must be in the Gateway's namespace, and a policy in the root
+// hasNamespacedGatewayRefs reports whether, in release v, a policy that targets
+// a Gateway must be in the Gateway's namespace, and a policy in the root
 // namespace may target the GatewayClass. In earlier releases, a service's
 // filter chains used only the policies in the service's namespace, and a
 // Gateway was matched by name regardless of its namespace.
 func (v Version) hasNamespacedGatewayRefs() bool { return v.includesChangeSince(newVersion(25, 0)) }
 
-// hasStrictTemplates reports whether release v requires that {**} is the last
-// wildcard in a path template, and that literal segments consist of valid path
-// characters.
+// hasStrictPathTemplates reports whether release v requires that {**} is the
+// last wildcard in a path template, and that literal segments consist of valid
+// path characters.
 func (v Version) hasStrictPathTemplates() bool { return v.includesChangeSince(newVersion(25, 0)) }
 
 // escapesServiceAccounts reports whether release v escapes service account
@@ -147,7 +147,7 @@ func (v Version) escapesAllNames() bool {
 	return v.includesChangeSince(newVersion(28, 7), newVersion(29, 3))
 }
 
-// groupsByProvider reports whether release v groups CUSTOM policies by
+// groupsCustomByProvider reports whether release v groups CUSTOM policies by
 // extension provider and includes the provider's name in their keys.
 func (v Version) groupsCustomByProvider() bool { return v.includesChangeSince(newVersion(30, 0)) }
 
@@ -159,9 +159,9 @@ func (v Version) supportsSpaceDelimitedClaims() bool { return v.includesChangeSi
 // token in release v.
 func (v Version) supportsRequiredTokens() bool { return v.includesChangeSince(newVersion(32, 0)) }
 
-// hasSafePlaceholderKey reports whether release v replaces a JWKS that it could
-// not fetch with a key whose private key was discarded. In earlier releases,
-// the private key was published in istiod's source code.
+// hasSafePlaceholderJWKS reports whether release v replaces a JWKS that it
+// could not fetch with a key whose private key was discarded. In earlier
+// releases, the private key was published in istiod's source code.
 func (v Version) hasSafePlaceholderJWKS() bool {
 	return v.includesChangeSince(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }

@@ -16,7 +16,7 @@ import (
 // alternative of every clause to match, and an alternative that has become
 // empty matches nothing.
 
-// A ztunnelEffect describes how a rule changes when istiod converts it for
+// A ztunnelRuleEffect describes how a rule changes when istiod converts it for
 // ztunnel.
 type ztunnelRuleEffect struct {
 	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
@@ -66,7 +66,7 @@ func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect 
 	return e
 }
 
-// A namedList is the name and the values of a list field of a policy.
+// A policyListField is the name and the values of a list field of a policy.
 type policyListField struct {
 	name   string
 	values []string
@@ -83,7 +83,7 @@ func nonEmptyFields(path string, lists []policyListField) (out []string) {
 	return out
 }
 
-// httpOperationLists returns the fields of o that require HTTP.
+// httpOperationFields returns the fields of o that require HTTP.
 func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
 	return []policyListField{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
@@ -92,16 +92,16 @@ func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
 	}
 }
 
-// jwtSourceLists returns the fields of s that match a JWT and therefore require
-// HTTP.
+// jwtSourceFields returns the fields of s that match a JWT and therefore
+// require HTTP.
 func jwtSourceFields(s *securityv1beta1.Source) []policyListField {
 	return []policyListField{
 		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
 	}
 }
 
-// l4SourceLists returns the fields of s that ztunnel evaluates, which are those
-// that identify the client of a connection.
+// l4SourceFields returns the fields of s that ztunnel evaluates, which are
+// those that identify the client of a connection.
 func l4SourceFields(s *securityv1beta1.Source) []policyListField {
 	return []policyListField{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},

@@ -2,9 +2,9 @@ package pathnorm
 
 import "slices"
 
-// A byteClass specifies how canonicalize treats a byte of a path. The classes
-// are those of the URL library that Envoy uses, which implements the path state
-// of the WHATWG URL standard and decodes unreserved characters.
+// A pathByteClass specifies how canonicalize treats a byte of a path. The
+// classes are those of the URL library that Envoy uses, which implements the
+// path state of the WHATWG URL standard and decodes unreserved characters.
 type pathByteClass uint8
 
 const (
@@ -155,8 +155,8 @@ func escapeStrayPercent(out []byte, stray int, rest string) []byte {
 	return slices.Insert(out, stray+1, '2', '5')
 }
 
-// dotLen returns the length of a leading "." or "%2e" in s, or 0 if there is
-// none.
+// leadingDotLen returns the length of a leading "." or "%2e" in s, or 0 if
+// there is none.
 func leadingDotLen(s string) int {
 	switch {
 	case s != "" && s[0] == '.':

@@ -66,15 +66,15 @@ func validateMessage(m interface {
 	return <-unknown
 }
 
-// A translation is a set of RBAC rules or a matcher tree that has been
+// A translatedRules is a set of RBAC rules or a matcher tree that has been
 // converted to the types of package authz but not compiled yet.
 type translatedRules struct {
 	action   authz.Action
 	policies []authz.Policy
 	audit    *Audit
 
-	// isTree is true for a matcher tree, which uses rules and hasLogAction
-	// instead of action, policies and audit.
+	// isMatcherTree is true for a matcher tree, which uses rules and
+	// hasLogAction instead of action, policies and audit.
 	isMatcherTree bool
 	rules         []authz.Rule
 	hasLogAction  bool // at least one rule has action LOG
@@ -134,9 +134,9 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translatedRules, error)
 	return t, nil
 }
 
-// runInParallel calls do on subranges that together cover [0, n). If n is
-// large, it uses one goroutine per CPU. It returns the error of the lowest
-// subrange that failed.
+// runInParallel calls the function process on subranges that together cover [0,
+// n). If n is large, it uses one goroutine per CPU. It returns the error of the
+// lowest subrange that failed.
 func runInParallel(n int, process func(from, to int) error) error {
 	const minParallel = 1_000
 	if n < minParallel {
@@ -186,8 +186,9 @@ func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 	return authz.Policy{Permissions: permissions, Principals: principals}, err
 }
 
-// translateList translates each element of list with compile. An error includes
-// field and the index of the failing element.
+// translateClauseList converts each element of list to a clause by calling the
+// function compile. An error includes the given field name and the index of the
+// failing element.
 func translateClauseList[M any](
 	field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error),
 ) ([]authz.Clause, error) {
@@ -203,7 +204,7 @@ func translateClauseList[M any](
 }
 
 // A fieldError is an error with the path of the protobuf field that caused it.
-// The path is built from the innermost field outward by wrapField.
+// The path is built from the innermost field outward by wrapFieldError.
 type fieldError struct {
 	path string
 	err  error
@@ -212,8 +213,8 @@ type fieldError struct {
 func (e *fieldError) Error() string { return e.path + ": " + e.err.Error() }
 func (e *fieldError) Unwrap() error { return e.err }
 
-// wrapField prepends field to the field path of err. It returns nil if err is
-// nil.
+// wrapFieldError prepends field to the field path of err. It returns nil if err
+// is nil.
 func wrapFieldError(field string, err error) error {
 	if err == nil {
 		return nil

@@ -36,7 +36,7 @@ var extensionMessages = []proto.Message{
 	&sslv3.UriSanInput{}, &sslv3.DnsSanInput{}, &sslv3.SubjectInput{},
 }
 
-// inertFields lists the fields that have no effect, each with the reason why
+// noEffectFields lists the fields that have no effect, each with the reason why
 // ignoring it cannot allow a request.
 var noEffectFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
@@ -50,7 +50,7 @@ var noEffectFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// sometimesInertFields lists the fields that have no effect in some fixtures
+// sometimesNoEffectFields lists the fields that have no effect in some fixtures
 // but do in others.
 var sometimesNoEffectFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
@@ -59,8 +59,8 @@ var sometimesNoEffectFields = map[string]string{
 }
 
 // TestEveryFieldIsTranslatedOrRejected walks all messages of the RBAC API. It
-// fails for any field that is not in inertFields and that no fixture shows to
-// be translated or rejected. A field counts as translated if clearing it
+// fails for any field that is not in noEffectFields and that no fixture shows
+// to be translated or rejected. A field counts as translated if clearing it
 // changes the translation of a fixture. It counts as rejected if an error names
 // it and clearing it changes that error. The test therefore catches fields from
 // new API releases, forgotten fields, and fields that are read but not used.

@@ -192,8 +192,8 @@ func networkRuleSources(c *networkv3.RBAC) ruleSources {
 	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-// compileSets compiles s and stores the enforced and shadow policy sets, with
-// their related settings, in f.
+// compilePolicySets compiles s and stores the enforced and shadow policy sets,
+// with their related settings, in f.
 func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
 	enforced, err := f.translateRulesOrTree("", s.rules, s.matcher, l)
 	if err != nil {
@@ -220,9 +220,9 @@ func (f *Filter) compilePolicySets(s ruleSources, l filterLayer) error {
 	return nil
 }
 
-// translateSource translates either rules or tree, and returns nil if both are
-// nil. As in Envoy, a matcher tree takes precedence over rules. The prefix is
-// prepended to the field names in errors and notes.
+// translateRulesOrTree translates either rules or tree, and returns nil if both
+// are nil. As in Envoy, a matcher tree takes precedence over rules. The prefix
+// is prepended to the field names in errors and notes.
 func (f *Filter) translateRulesOrTree(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
 ) (*translatedRules, error) {

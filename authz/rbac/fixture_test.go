@@ -69,7 +69,7 @@ func (b fixtureBlock) isConfig() bool {
 	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
 }
 
-// splitBlocks splits a fixture into blocks, omitting the "=>" blocks.
+// splitFixtureBlocks splits a fixture into blocks, omitting the "=>" blocks.
 func splitFixtureBlocks(text string) []fixtureBlock {
 	var all []fixtureBlock
 	lines := strings.SplitAfter(text, "\n")
@@ -91,7 +91,7 @@ func splitFixtureBlocks(text string) []fixtureBlock {
 // the "type.googleapis.com/" prefix.
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
-// parseBlock returns the protobuf message in the configuration block b.
+// parseConfigBlock returns the protobuf message in the configuration block b.
 func parseConfigBlock(t testing.TB, b fixtureBlock) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,

@@ -17,9 +17,9 @@ import (
 // depth that Envoy's protobuf parser accepts.
 const maxMatcherDepth = 100
 
-// A treeFlattener flattens a matcher tree into an ordered list of rules, one
-// for each action. Each rule requires all conditions on the path from the root
-// to its action.
+// A matcherTreeFlattener flattens a matcher tree into an ordered list of rules,
+// one for each action. Each rule requires all conditions on the path from the
+// root to its action.
 //
 // The list is equivalent to the tree because of how Envoy 1.40 traverses it. If
 // a branch ends without an action, the search continues with the next
@@ -165,9 +165,10 @@ func (t *matcherTreeFlattener) addAction(ext *corev3.TypedExtensionConfig, path 
 	return nil
 }
 
-// addUnavailableDenial appends an unnamed DENY rule for the requests that match
-// path and unavailable. For those requests, Envoy cannot evaluate a condition
-// and ends the search. It does nothing if unavailable is nil.
+// denyIfInputUnavailable appends an unnamed DENY rule for requests that satisfy
+// both the conditions in path and the clause unavailable. For those requests,
+// Envoy lacks the data to evaluate a condition and ends the search. The method
+// does nothing if that clause is nil.
 func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
 		t.addRule(authz.Deny, "", extendConditionPath(path, unavailable))
@@ -180,8 +181,9 @@ func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []
 	}})
 }
 
-// extendPath returns a new slice with the conditions in path followed by more.
-// It copies path, because each branch extends it differently.
+// extendConditionPath returns a new slice with the conditions in path followed
+// by the additional conditions more. It copies path, because each branch of a
+// matcher tree extends it differently.
 func extendConditionPath(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

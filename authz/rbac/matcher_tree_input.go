@@ -19,20 +19,20 @@ import (
 // A matcherInput is a request attribute that a matcher tree tests. Its
 // functions build clauses on that attribute.
 type matcherInput struct {
-	// matchPattern returns a clause that matches if the attribute is present
+	// patternClause returns a clause that matches if the attribute is present
 	// and matches the pattern. It is nil if the attribute is not a string.
 	patternClause func(authz.Pattern) authz.Clause
-	// matchExact returns a clause that matches if the attribute is present and
-	// equals the string.
+	// exactValueClause returns a clause that matches if the attribute is
+	// present and equals the string.
 	exactValueClause func(string) authz.Clause
-	// matchRanges returns a clause that matches if the attribute is present and
-	// is an IP address in one of the ranges.
+	// ipRangesClause returns a clause that matches if the attribute is present
+	// and is an IP address in one of the ranges.
 	ipRangesClause func(...netip.Prefix) authz.Clause
-	// matchMetadata returns the clause for a metadata input matcher. It is nil
+	// metadataClause returns the clause for a metadata input matcher. It is nil
 	// for all inputs except dynamic metadata.
 	metadataClause func(*metadatav3.Metadata) (authz.Clause, error)
-	// unavailable matches the requests for which Envoy has no data for this
-	// input and aborts the search. It is nil if that never happens.
+	// unavailableClause matches the requests for which Envoy has no data for
+	// this input and aborts the search. It is nil if that never happens.
 	unavailableClause authz.Clause
 }
 

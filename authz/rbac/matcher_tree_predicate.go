@@ -133,8 +133,9 @@ func (t *matcherTreeFlattener) translateSinglePredicate(
 	return treePredicate{}, errors.New("matcher: missing or unsupported type")
 }
 
-// translateInputMatcher translates a custom input matcher on in. Only the IP
-// and metadata matchers are supported, whose results depend on nothing but the
+// translateInputMatcher converts config, a custom input matcher, to a clause on
+// the request attribute that the argument in describes. Only the IP and
+// metadata matchers are supported, whose results depend on nothing but the
 // request.
 func translateInputMatcher(config *anypb.Any, in *matcherInput) (authz.Clause, error) {
 	var addresses ipv3.Ip

@@ -94,8 +94,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	}
 }
 
-// A treeGenerator generates random matcher trees and requests from a small
-// vocabulary.
+// A matcherTreeGenerator generates random matcher trees and requests from a
+// small vocabulary.
 type matcherTreeGenerator struct{ *rand.Rand }
 
 func pickRandom[T any](w matcherTreeGenerator, of ...T) T { return of[w.IntN(len(of))] }
@@ -326,7 +326,8 @@ func (u ambiguousRequest) interpretations() []concreteRequest {
 			}
 		}
 	}
-	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 { // a single value equals the joined value
+	// A single value equals the joined value.
+	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 {
 		all = slices.CompactFunc(all, func(a, b concreteRequest) bool { return a.String() == b.String() })
 	}
 	return all

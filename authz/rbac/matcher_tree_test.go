@@ -16,14 +16,14 @@ const (
 	allowAction        = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
 )
 
-// matcherTreeYAML returns a matcher that looks up input in the map described by
-// kind.
+// matcherTreeYAML returns the YAML of a matcher that looks up the given input
+// in a match map. The argument kind is the YAML of the map.
 func matcherTreeYAML(input, kind string) string {
 	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
 }
 
-// allowIfYAML returns a matcher that allows the requests whose input passes
-// test.
+// allowIfYAML returns the YAML of a matcher that allows a request if the given
+// input satisfies the condition in the argument test.
 func allowIfYAML(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
 		`}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`

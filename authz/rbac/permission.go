@@ -65,8 +65,9 @@ func translateMatchAny(set bool) (authz.Clause, error) {
 	return authz.Always{}, nil
 }
 
-// translateHTTPOnly translates m, a matcher on HTTP headers, with compile. Like
-// Envoy, it rejects the matcher in a network filter.
+// translateHTTPOnlyMatcher converts m, a matcher on HTTP headers, to a clause
+// by calling the function compile. Like Envoy, it rejects the matcher in a
+// network filter.
 func translateHTTPOnlyMatcher[M any](
 	field string, l filterLayer, m M, compile func(M) (authz.Clause, error),
 ) (authz.Clause, error) {

@@ -117,7 +117,7 @@ func newImage(binary []byte, arch, version string, o imageOptions) (v1.Image, er
 	})
 }
 
-// nameAnnotations returns the annotations from which import tools read an
+// imageNameAnnotations returns the annotations from which import tools read an
 // image's name.
 func imageNameAnnotations(repository, version string) map[string]string {
 	return map[string]string{
@@ -128,9 +128,9 @@ func imageNameAnnotations(repository, version string) map[string]string {
 	}
 }
 
-// layoutTarball returns a reproducible tarball of an OCI image layout whose
-// only entry is top. If docker is not nil, the tarball is also a Docker
-// archive.
+// ociLayoutTarball returns a reproducible tarball of an OCI image layout whose
+// only entry is the argument top. If the Docker manifest is not nil, the
+// tarball is also a Docker archive.
 func ociLayoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {
@@ -205,9 +205,9 @@ func qualifyRepository(repository string) string {
 // platformByMachine maps ELF machine types to the supported platforms.
 var platformByMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
 
-// checkBinary verifies that binary can run in the image, which has no dynamic
-// loader and no libc, and returns its architecture. If platform is not empty,
-// the binary must be built for it.
+// checkStaticBinary verifies that binary can run in the image, which has no
+// dynamic loader and no libc, and returns its architecture. If platform is not
+// empty, the binary must be built for it.
 func checkStaticBinary(binary []byte, platform string) (string, error) {
 	f, err := elf.NewFile(bytes.NewReader(binary))
 	if err != nil {

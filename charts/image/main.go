@@ -15,7 +15,7 @@ import (
 // derivatives. The image uses the same path, which Go checks first.
 const systemCAPath = "/etc/ssl/certs/ca-certificates.crt"
 
-// otherCAPaths lists the locations of the CA bundle on other build machines
+// fallbackCAPaths lists the locations of the CA bundle on other build machines
 // (macOS, BSD and Fedora).
 var fallbackCAPaths = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
 

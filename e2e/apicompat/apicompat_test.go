@@ -65,7 +65,8 @@ func incompatibleChanges(released, current map[string]*types.Package) []string {
 	return changes
 }
 
-// isStable reports whether the package in dir has a compatibility guarantee.
+// isStablePackage reports whether the package in dir has a compatibility
+// guarantee.
 func isStablePackage(dir string) bool {
 	parts := strings.Split(dir, "/")
 	return slices.Contains([]string{"authz", "extend", "telemetry", "xdsclient"}, parts[0]) &&
@@ -108,7 +109,8 @@ func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
 	return packages
 }
 
-// checkOut copies the files of commit to a temporary directory and returns it.
+// checkOutCommit copies the files of commit to a temporary directory and
+// returns it.
 func checkOutCommit(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -19,7 +19,7 @@ import (
 // YAML names.
 type apiSchema map[string]map[string]string
 
-// specMessages maps each kind of resource to the message of its spec.
+// specMessageByKind maps each kind of resource to the message of its spec.
 type specMessageByKind map[string]string
 
 // loadAPI reads the API definitions.
@@ -66,10 +66,10 @@ func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
 	return name
 }
 
-// mapPrefix precedes the message name of a field that is a map.
+// mapFieldTypePrefix precedes the message name of a field that is a map.
 const mapFieldTypePrefix = "map of "
 
-// addStruct is like addMessage for a Gateway API type.
+// addGatewayAPIType is like addMessage for a Gateway API type.
 func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
@@ -89,8 +89,8 @@ func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
 	return name
 }
 
-// collectSetFields adds the fields that are set in value, a YAML value of the
-// given message, to found.
+// collectSetFields adds to the map found every API field that is set in value.
+// The value is the decoded YAML of the named protobuf message.
 func (a apiSchema) collectSetFields(message string, value any, found map[string]bool) {
 	switch v := value.(type) {
 	case []any:

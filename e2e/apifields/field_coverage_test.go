@@ -114,9 +114,9 @@ func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessageByKind, name st
 	return found
 }
 
-// checkTestMentions checks a row that names a file, relative to the
-// repository's root. The file must contain the field's name, or the text after
-// the path.
+// checkFileMentionsField checks a row of testdata/fields.txt that names a file,
+// relative to the repository's root. The file must contain the API field's
+// name, or the text that follows the path in the row.
 func checkFileMentionsField(t *testing.T, r fieldRow, field string) {
 	path, text, ok := strings.Cut(r.text, " ")
 	if !ok {

@@ -11,18 +11,18 @@ import (
 	"strings"
 )
 
-// Growth records the cost of an operation at 1%, 10% and 100% of a size that is
-// ten times that of a typical cluster. The costs are measured by Go benchmarks
-// in the affected packages, as CPU time if the benchmark reports it and as
-// wall-clock time otherwise. The lowest result of several runs is used.
+// CostGrowth records the cost of an operation at 1%, 10% and 100% of a size
+// that is ten times that of a typical cluster. The costs are measured by Go
+// benchmarks in the affected packages, as CPU time if the benchmark reports it
+// and as wall-clock time otherwise. The lowest result of several runs is used.
 type CostGrowth struct {
 	Description string     `json:"what"`
-	Unit        string     `json:"unit"` // unit of Cost, as in Go benchmarks
+	Unit        string     `json:"unit"` // unit of CostBySize, as in Go benchmarks
 	InputSizes  [3]int     `json:"sizes"`
 	CostBySize  [3]float64 `json:"cost"`
 }
 
-// A growthBenchmark describes one line of the growth table. It names a Go
+// A costGrowthBenchmark describes one line of the growth table. It names a Go
 // benchmark whose sub-benchmark names end in the input size.
 type costGrowthBenchmark struct {
 	description, pkg, benchmark, unit string
@@ -56,20 +56,20 @@ func costGrowthBenchmarks() []costGrowthBenchmark {
 	}
 }
 
-// maxGrowthFactor is the highest acceptable value of [Growth.Factor]. Data that
-// no longer fits in the CPU caches costs two to three times as much for that
-// reason alone, whereas quadratic growth has a factor of 10.
+// maxGrowthFactor is the highest acceptable value of [CostGrowth.GrowthFactor].
+// Data that no longer fits in the CPU caches costs two to three times as much
+// for that reason alone, whereas quadratic growth has a factor of 10.
 const maxGrowthFactor = 3
 
-// Factor returns the increase in cost between the two largest sizes, divided by
-// the increase in size. A factor of 1 is linear growth, and 0.1 is constant
-// cost.
+// GrowthFactor returns the increase in cost between the two largest sizes,
+// divided by the increase in size. A factor of 1 is linear growth, and 0.1 is
+// constant cost.
 func (g *CostGrowth) GrowthFactor() float64 {
 	return ratio(g.CostBySize[2], g.CostBySize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
 }
 
-// MeasureGrowth runs the growth benchmarks of the module in the directory root
-// and returns their results.
+// MeasureCostGrowth runs the growth benchmarks of the module in the directory
+// root and returns their results.
 func MeasureCostGrowth(ctx context.Context, root string) ([]CostGrowth, error) {
 	var out []CostGrowth
 	var packages, names []string
@@ -138,7 +138,7 @@ func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
 	return g, nil
 }
 
-// checkGrowth returns a message for each cost whose growth factor exceeds
+// checkCostGrowth returns a message for each cost whose growth factor exceeds
 // maxGrowthFactor.
 func (r *Report) checkCostGrowth() []string {
 	var bad []string
@@ -152,7 +152,7 @@ func (r *Report) checkCostGrowth() []string {
 	return bad
 }
 
-// formatCost formats g.Cost[i] in a suitable unit.
+// formatCost formats the cost at the i-th input size in a suitable unit.
 func (g *CostGrowth) formatCost(i int) string {
 	v := g.CostBySize[i]
 	switch g.Unit {
@@ -176,7 +176,8 @@ func (g *CostGrowth) formatCost(i int) string {
 	return fmt.Sprintf("%.3g ms", v/1e6)
 }
 
-// writeGrowth prints the growth table as Markdown using p.
+// writeCostGrowthTable prints, with the printf-style function p, a Markdown
+// table of how each operation's cost grows with its input size.
 func (r *Report) writeCostGrowthTable(p func(string, ...any)) {
 	if len(r.CostGrowth) == 0 {
 		return

@@ -22,8 +22,8 @@ import (
 // A Lab is the environment for measurements. It holds the identities and the
 // loopback addresses that belong to this process.
 type Lab struct {
-	// Warmup is how long the load runs before a measurement, and Window is the
-	// duration of the measurement.
+	// Warmup is how long the load runs before a measurement, and
+	// MeasureDuration is the duration of the measurement.
 	Warmup, MeasureDuration time.Duration
 	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
 	// proxy may use all CPUs.
@@ -64,8 +64,8 @@ func NewLab() (*Lab, error) {
 	return l, nil
 }
 
-// A Sample is one measurement of one row with one proxy. Fields that do not
-// apply to the row are zero.
+// A Sample is one measurement of one benchmark scenario with one proxy. Fields
+// that do not apply to the scenario are zero.
 type Sample struct {
 	Scenario  string    `json:"row"`
 	ProxyName string    `json:"subject"`
@@ -79,8 +79,8 @@ type Sample struct {
 	P50Micros       float64 `json:"p50_us,omitempty"`
 	P99Micros       float64 `json:"p99_us,omitempty"`
 	P999Micros      float64 `json:"p999_us,omitempty"`
-	// GeneratorLateP99 is the part of the open-loop latency that the load
-	// generator causes, in microseconds.
+	// GeneratorDelayP99Micros is the part of the open-loop latency that the
+	// load generator causes, in microseconds.
 	GeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
 
 	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // body throughput
@@ -120,8 +120,8 @@ type Sample struct {
 	UpstreamTunnels int64 `json:"upstream_tunnels"`
 }
 
-// A measurement holds the state of one row that is being run against one proxy
-// process.
+// A measurement holds the state of one benchmark scenario that is being run
+// against one proxy process.
 type measurement struct {
 	lab            *Lab
 	proxyCPUs      []int // the proxy's CPUs; empty means all
@@ -133,7 +133,7 @@ type measurement struct {
 	sample         *Sample
 
 	startUsage, endUsage resourceUsage
-	err                  error // errors from readUsage
+	err                  error // errors from readResourceUsage
 	profileFetches       sync.WaitGroup
 }
 
@@ -143,8 +143,8 @@ type resourceUsage struct {
 }
 
 // Measure starts a proxy of kind s, checks that it responds correctly, and runs
-// row against it. It returns a [*SkipError] if the row cannot be measured on
-// this machine or with s.
+// the benchmark scenario row against it. It returns a [*SkipError] if the
+// scenario cannot be measured on this machine or with that proxy.
 func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
 	if row.customMeasure != nil {
 		return row.customMeasure(ctx, l, s, row)

@@ -41,7 +41,8 @@ func TestRowsWithEnvoy(t *testing.T) {
 			var s *Sample
 			err := errNoResponses
 			for lab.MeasureDuration = 300 * time.Millisecond; errors.Is(err, errNoResponses) &&
-				lab.MeasureDuration < 10*time.Second; lab.MeasureDuration *= 4 { // a busy machine needs longer
+				// A busy machine needs longer.
+				lab.MeasureDuration < 10*time.Second; lab.MeasureDuration *= 4 {
 				s, err = lab.Measure(ctx, proxyproc.Envoy(""), row)
 			}
 			if err != nil {

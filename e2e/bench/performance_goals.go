@@ -1,9 +1,9 @@
 package bench
 
-// Goals returns the long-term performance aims of the data path. The report
-// shows them, but a missed goal does not fail the check; [Targets] guards
-// against regressions. docs/contributing/performance.md explains the gap to
-// each goal.
+// PerformanceGoals returns the long-term performance aims of the data path. The
+// report shows them, but a missed goal does not fail the check;
+// [PerformanceTargets] guards against regressions.
+// docs/contributing/performance.md explains the gap to each goal.
 func PerformanceGoals() []PerformanceTarget {
 	return []PerformanceTarget{
 		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
@@ -16,9 +16,10 @@ func PerformanceGoals() []PerformanceTarget {
 	}
 }
 
-// httpOverheadTarget returns a target for the CPU time per HTTP request in row,
-// relative to the row named floor, which sends the same bytes through the same
-// tunnels as plain TCP. The ratio varies little between machines.
+// httpOverheadTarget returns a performance target for the CPU time per HTTP
+// request in the benchmark scenario named by row. The time is relative to the
+// scenario named by floor, which sends the same bytes through the same tunnels
+// as plain TCP. The ratio varies little between machines.
 func httpOverheadTarget(what, row, floor string, limit float64) PerformanceTarget {
 	of := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// A Target is a performance requirement that the waypoint must meet.
+// A PerformanceTarget is a performance requirement that the waypoint must meet.
 type PerformanceTarget struct {
 	Description   string // shown in the report
 	ScenarioNames []string
@@ -41,11 +41,12 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// SlackFraction is the fraction by which a result may miss its target in a
-// short run, which may take place on any machine.
+// TargetSlackFraction is the fraction by which a result may miss its target in
+// a short run, which may take place on any machine.
 const TargetSlackFraction = 1.0 / 3
 
-// Targets returns all targets in the order in which the report lists them.
+// PerformanceTargets returns all targets in the order in which the report lists
+// them.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
 		cpuRatioTarget("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
@@ -159,14 +160,14 @@ func PerformanceTargets() []PerformanceTarget {
 	}
 }
 
-// Names of the subjects that targets compare.
+// These are the names of the proxies that performance targets compare.
 const (
 	ProxyWaypoint = "waypoint"
 	ProxyEnvoy    = "envoy"
 )
 
-// A summaryLookup returns the summary for a row and a subject, or the zero
-// Summary if that combination was not measured.
+// A summaryLookup returns the summary for the named benchmark scenario and
+// proxy, or the zero Summary if that combination was not measured.
 type summaryLookup func(row, subject string) Summary
 
 func cpuRatioTarget(description, row string, limit float64) PerformanceTarget {
@@ -250,19 +251,19 @@ func twoCoreSpeedup(subject string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-// An Outcome is a [Target] together with its measured value.
+// A TargetOutcome is a [PerformanceTarget] together with its measured value.
 type TargetOutcome struct {
 	PerformanceTarget
 	Measured   bool
 	Value      float64
 	EnvoyValue float64 // Envoy's value, or 0 if there is none
 	// Met reports whether the target was reached. WithinSlack reports whether
-	// it was reached or missed by at most SlackFraction.
+	// it was reached or missed by at most TargetSlackFraction.
 	Met, WithinSlack bool
 }
 
-// Outcomes evaluates targets against the report. If the rows of a target were
-// not measured, both Measured and Met are false in its outcome.
+// EvaluateTargets evaluates targets against the report. If the rows of a target
+// were not measured, both Measured and Met are false in its outcome.
 func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 	find := func(row, subject string) Summary {
 		i := slices.IndexFunc(r.Summary, func(s Summary) bool { return s.Scenario == row && s.ProxyName == subject })
@@ -291,10 +292,11 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 	return out
 }
 
-// Check returns a message for each target that is missed or has no measurement,
-// and for each cost that grows too fast. It considers only targets whose rows
-// are all in rows. If slack is true, values may miss their target by a third,
-// and noisy targets are ignored.
+// CheckTargets returns a message for each performance target that is missed or
+// has no measurement, and for each cost that grows too fast with its input
+// size. It considers only targets whose scenarios are all in the argument rows.
+// If slack is true, values may miss their target by a third, and noisy targets
+// are ignored.
 func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
 	bad := r.checkCostGrowth()
 	for _, o := range r.missedTargets(rows, slack) {
@@ -308,7 +310,8 @@ func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
 	return bad
 }
 
-// MissedRows returns the elements of rows that belong to a missed target.
+// ScenariosMissingTargets returns those of the given benchmark scenarios that
+// belong to a missed performance target.
 func (r *Report) ScenariosMissingTargets(rows []Scenario, slack bool) []Scenario {
 	missed := r.missedTargets(rows, slack)
 	return slices.DeleteFunc(slices.Clone(rows), func(row Scenario) bool {

@@ -31,12 +31,14 @@ type Summary struct {
 	CPURatio         float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
 	RequestRateRatio float64 `json:"rate_ratio,omitempty"`
 	P99LatencyRatio  float64 `json:"p99_ratio,omitempty"`
-	MemoryRatio      float64 `json:"memory_ratio,omitempty"` // resident memory, or peak for downloads
+	// Resident memory, or peak for downloads.
+	MemoryRatio float64 `json:"memory_ratio,omitempty"`
 
 	samples []*Sample
 }
 
-// Rounds returns the number of samples that r holds for row and subject.
+// RoundCount returns the number of samples that r holds for the benchmark
+// scenario named by row and the proxy named by subject.
 func (r *Report) RoundCount(row, subject string) int {
 	n := 0
 	for _, s := range r.Samples {
@@ -81,8 +83,8 @@ func (r *Report) Summarize() {
 	}
 }
 
-// pairedMedian applies f to the samples of a and b from each round and returns
-// the median of the results. It returns 0 if no round has both samples.
+// medianOfPairedRounds applies f to the samples of a and b from each round and
+// returns the median of the results. It returns 0 if no round has both samples.
 func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	var all []float64
 	for i := range min(len(a), len(b)) {

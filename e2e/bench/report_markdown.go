@@ -50,7 +50,7 @@ a stock build, so it does not run Istio's metrics and peer metadata filters. gow
 	return err
 }
 
-// writeOutcomes prints one Markdown table row for each of targets.
+// writeTargetOutcomes prints one Markdown table row for each of targets.
 func (r *Report) writeTargetOutcomes(p func(string, ...any), targets []PerformanceTarget) {
 	for _, o := range r.EvaluateTargets(targets) {
 		measured, envoy, result := "not measured in this run", "", ""
@@ -71,7 +71,7 @@ func (r *Report) writeTargetOutcomes(p func(string, ...any), targets []Performan
 	}
 }
 
-// formatRounds returns the number of rounds that were run. The result is a
+// formatRoundCount returns the number of rounds that were run. The result is a
 // range if rows with missed targets were given extra rounds.
 func (r *Report) formatRoundCount() string {
 	least, most := 0, 0

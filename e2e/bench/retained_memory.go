@@ -27,8 +27,8 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 	}
 	_, err := l.measureOnCPUs(ctx, s,
 		Scenario{Name: "leaving", runLoad: func(ctx context.Context, s *measurement) error {
-			// Take the baseline after a first round of clients. The code and the
-			// pools that serve them stay resident by design.
+			// Take the baseline after a first round of clients. The code and
+			// the pools that serve them stay resident by design.
 			if err := s.openAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
 				return err
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// A Row is a benchmark scenario: a proxy configuration and the load to run
-// against it.
+// A Scenario is a proxy configuration and the load to run against it. The
+// report and the command line call a scenario a row.
 type Scenario struct {
 	Name         string
 	Description  string // shown in the report
@@ -22,8 +22,9 @@ type Scenario struct {
 	// AccessLog makes the proxy log each request to its standard output.
 	// Tracing makes it send spans to a Zipkin collector.
 	AccessLog, Tracing bool
-	// SamplePercent is the percentage of requests that are traced; zero means
-	// all. DisableMetrics turns off the metrics, which are enabled by default.
+	// TraceSamplePercent is the percentage of requests that are traced; zero
+	// means all. DisableMetrics turns off the metrics, which are enabled by
+	// default.
 	TraceSamplePercent float64
 	DisableMetrics     bool
 	// UseJWT gives the service a RequestAuthentication and adds a token to each
@@ -42,12 +43,13 @@ type Scenario struct {
 	// policy must deny. If it is nil, warmHTTP1 is used.
 	warmUp  func(*measurement, *load.Tunnel) error
 	runLoad func(context.Context, *measurement) error
-	// measure, if non-nil, takes over the whole measurement. It is for rows
-	// that need a different mesh or more than one proxy process.
+	// customMeasure, if non-nil, takes over the whole measurement. It is for
+	// rows that need a different mesh or more than one proxy process.
 	customMeasure func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
 
-// Names of rows that targets refer to.
+// These are the names of the benchmark scenarios that performance targets refer
+// to.
 const (
 	ScenarioBusy           = "4x99"
 	ScenarioIdleTunnels    = "idle-9900"
@@ -58,7 +60,7 @@ const (
 	ScenarioTelemetryOn    = "telemetry-on-2x50"
 )
 
-// Rows returns all benchmark scenarios.
+// Scenarios returns all benchmark scenarios.
 func Scenarios() []Scenario {
 	rows := []Scenario{
 		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", runLoad: closedLoopLoad(1, 1)},
@@ -139,15 +141,15 @@ func Scenarios() []Scenario {
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }
 
-// Names of the sets of rows that [SelectRows] accepts.
+// These are the names of the scenario sets that [SelectScenarios] accepts.
 const (
 	ScenarioSetShort   = "short" // run in CI; takes a few minutes
 	ScenarioSetDefault = "usual" // the rows that targets depend on
 	ScenarioSetFull    = "full"  // all rows
 )
 
-// SelectRows returns the rows in the comma-separated list names. If names is
-// empty, it returns the rows of the named set.
+// SelectScenarios returns the benchmark scenarios in the comma-separated list
+// names. If that list is empty, it returns the scenarios of the named set.
 func SelectScenarios(names, set string) ([]Scenario, error) {
 	var out []Scenario
 	if names == "" {
@@ -179,10 +181,11 @@ func SelectScenarios(names, set string) ([]Scenario, error) {
 	return out, nil
 }
 
-// GroupComparedRows groups the rows that a target or goal compares with each
-// other. Each group takes the position of its first row. The caller should
-// measure a whole group with one proxy before it switches to the next proxy,
-// because the speed of a shared machine can change within half a minute.
+// GroupComparedScenarios groups the benchmark scenarios that a performance
+// target or goal compares with each other. Each group takes the position of its
+// first scenario. The caller should measure a whole group with one proxy before
+// it switches to the next proxy, because the speed of a shared machine can
+// change within half a minute.
 func GroupComparedScenarios(rows []Scenario) [][]Scenario {
 	var out [][]Scenario
 	groupIndex := map[string]int{} // row name to index in out

@@ -17,8 +17,8 @@ import (
 // usage, even if it shares a CPU with the load generator and the backend.
 const costlyPolicyCount = 1500
 
-// scalingRows returns the row that loads a single HBONE connection, first with
-// the proxy on one CPU and then on two.
+// cpuScalingScenarios returns the benchmark scenario that loads a single HBONE
+// connection, first with the proxy on one CPU and then on two.
 func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
 		Name: ScenarioTwoCoreScaling,

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 )
 
-// Names of the fairness rows that a target refers to.
+// These are the names of the fairness scenarios that a performance target
+// refers to.
 const (
 	ScenarioSmallRequests    = "small"
 	ScenarioStalledDownloads = "small-stalled"
@@ -19,15 +20,17 @@ const (
 	smallRequestsPerSecond = 2000 // requests per second
 	downloadCount          = 10
 	downloadBytes          = 100_000_000
-	// downloadRate is the rate at which the client reads a large response, in
-	// bytes per second. At this rate, the download outlasts the measurement.
+	// downloadBytesPerSecond is the rate at which the client reads a large
+	// response, in bytes per second. At this rate, the download outlasts the
+	// measurement.
 	downloadBytesPerSecond = 10_000_000
 )
 
-// fairnessRows returns rows that measure small requests with and without
-// concurrent large downloads. All requests share one HBONE connection from the
-// client to the proxy, and one from the proxy to the pod. Like ztunnel, the
-// client grants flow-control credit only for data that it has read.
+// fairnessScenarios returns benchmark scenarios that measure small requests
+// with and without concurrent large downloads. All requests share one HBONE
+// connection from the client to the proxy, and one from the proxy to the pod.
+// Like ztunnel, the client grants flow-control credit only for data that it has
+// read.
 func fairnessScenarios() []Scenario {
 	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestsPerSecond,
 		smallRequestTunnels)
@@ -46,9 +49,9 @@ func fairnessScenarios() []Scenario {
 	}
 }
 
-// smallRequestsDuring returns a run function that measures small requests while
-// large downloads are in flight. The download function starts one download. If
-// it is nil, there are no downloads.
+// smallRequestsDuringDownloads returns a run function that measures small
+// requests while large downloads are in flight. The download function starts
+// one download. If it is nil, there are no downloads.
 func smallRequestsDuringDownloads(
 	download func(*load.Tunnel, *load.Request) error,
 ) func(context.Context, *measurement) error {

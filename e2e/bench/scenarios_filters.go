@@ -25,8 +25,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// filterRows returns rows that add one of the filters that users typically add
-// to a waypoint. The cost of a filter is the difference from row 2x50.
+// filterScenarios returns benchmark scenarios that each add one HTTP filter
+// that users typically add to a waypoint. The cost of a filter is the
+// difference from the scenario named "2x50", which has no added filter.
 func filterScenarios() []Scenario {
 	return []Scenario{
 		{
@@ -60,8 +61,8 @@ func filterScenarios() []Scenario {
 	}
 }
 
-// A filterSetup holds the parts of a measurement that Row.addFilter may modify
-// before the proxy starts.
+// A filterSetup holds the parts of a measurement that Scenario.addFilter may
+// modify before the proxy starts.
 type filterSetup struct {
 	isEnvoy       bool
 	config        *testmesh.Config
@@ -101,8 +102,8 @@ end`}})
 	return nil
 }
 
-// useWasm adds the plugin from the Wasm filter's test data. The plugin reads
-// the x-do request header.
+// addWasmFilter adds the plugin from the Wasm filter's test data. The plugin
+// reads the x-do request header.
 func addWasmFilter(ctx context.Context, e *filterSetup) error {
 	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
@@ -119,7 +120,7 @@ func addWasmFilter(ctx context.Context, e *filterSetup) error {
 	return nil
 }
 
-// useRateLimit adds a rate limit filter with limits that the load never
+// addRateLimitFilter adds a rate limit filter with limits that the load never
 // reaches.
 func addRateLimitFilter(_ context.Context, e *filterSetup) error {
 	if e.isEnvoy {

@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Names of the high-latency rows that targets refer to.
+// These are the names of the high-latency scenarios that performance targets
+// refer to.
 const (
 	ScenarioHighLatencyUpload   = "far-up"
 	ScenarioHighLatencyDownload = "far-down"
@@ -22,10 +23,10 @@ const (
 	linkBytesPerSecond   = 125e6                 // bytes per second (1 Gbit/s)
 )
 
-// highLatencyRows returns the rows whose client has a 20 ms round trip to the
-// proxy. For comparison, each transfer is repeated over the same link directly
-// to the pod, without a waypoint. Each body uses a new connection, whose
-// flow-control windows must grow first.
+// highLatencyScenarios returns the benchmark scenarios whose client has a 20 ms
+// round trip to the proxy. For comparison, each transfer is repeated over the
+// same link directly to the pod, without a waypoint. Each body uses a new
+// connection, whose flow-control windows must grow first.
 func highLatencyScenarios() []Scenario {
 	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
 		highLatencyBodyBytes/1_000_000)
@@ -62,8 +63,8 @@ func highLatencyTransfer(request func(load.Target) *load.Request) func(context.C
 	}
 }
 
-// timeOverLink sends r to the target over a simulated high-latency link and
-// returns the time the request took, in seconds.
+// timeHighLatencyRequest sends r to the target over a simulated high-latency
+// link and returns the time the request took, in seconds.
 func (s *measurement) timeHighLatencyRequest(
 	ctx context.Context, to load.Target, r *load.Request,
 ) (seconds float64, err error) {

@@ -10,9 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-// openTunnels dials conns connections, opens tunnels on them, and completes one
-// request on every tunnel. The parameter each is the number of tunnels per
-// connection.
+// openTunnels dials the given number of HBONE connections, opens tunnelsPerConn
+// tunnels on each connection, and completes one request on every tunnel.
 func (s *measurement) openTunnels(ctx context.Context, conns, tunnelsPerConn int) ([]*load.Tunnel, error) {
 	cs, err := s.dial(ctx, conns)
 	if err != nil {
@@ -63,9 +62,9 @@ func connectionChurn(atATime int) func(context.Context, *measurement) error {
 	}
 }
 
-// settleTime is how long tunnels stay idle before memory usage is read. Garbage
-// from the setup is not part of the idle cost, and the allocators of both
-// proxies release pages with a delay.
+// memorySettleTime is how long tunnels stay idle before memory usage is read.
+// Garbage from the setup is not part of the idle cost, and the allocators of
+// both proxies release pages with a delay.
 const memorySettleTime = 5 * time.Second
 
 func idleTunnels(conns, tunnelsPerConn int) func(context.Context, *measurement) error {

@@ -9,10 +9,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// RowGRPC is the name of the gRPC row, which a target refers to.
+// ScenarioGRPC is the name of the gRPC benchmark scenario, which a performance
+// target refers to.
 const ScenarioGRPC = "grpc"
 
-// http2Rows returns the rows that use HTTP/2 inside the tunnels.
+// http2Scenarios returns the benchmark scenarios that use HTTP/2 inside the
+// tunnels.
 func http2Scenarios() []Scenario {
 	return []Scenario{
 		{
@@ -30,7 +32,7 @@ func http2Scenarios() []Scenario {
 	}
 }
 
-// A messageFunc builds an HTTP/2 request for a load target.
+// An http2RequestBuilder builds an HTTP/2 request for a load target.
 type http2RequestBuilder func(load.Target) *load.HTTP2Request
 
 func unaryCall(t load.Target) *load.HTTP2Request {

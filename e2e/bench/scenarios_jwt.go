@@ -22,8 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// RowJWT is the name of the row with a RequestAuthentication, in which every
-// request carries the same token.
+// ScenarioJWT is the name of the benchmark scenario with a
+// RequestAuthentication, in which every request carries the same token.
 const ScenarioJWT = "jwt-2x50"
 
 func jwtScenarios() []Scenario {
@@ -39,9 +39,9 @@ func jwtScenarios() []Scenario {
 const tokenClaims = `{"iss":"https://login.example","sub":"2f9d4c1e-8f5e-4c39-9a44-0b1c6d7e8f90","aud":["shop"],"iat":1600000000,"exp":4102444800,` +
 	`"azp":"web","scope":"openid profile email","email":"joe@shop.example","realm_access":{"roles":["user","buyer"]}}`
 
-// useJWT generates a signing key and adds the filter that istiod generates for
-// a RequestAuthentication with that key to config. It also adds a token signed
-// with the key to the request get.
+// addJWTAuthentication generates a signing key and adds to config the filter
+// that istiod generates for a RequestAuthentication with that key. It also adds
+// a token signed with the key to the request.
 func addJWTAuthentication(config *testmesh.Config, request *load.Request) error {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

@@ -21,12 +21,12 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// serviceRows returns the rows that measure configuration at scale. The
-// waypoint serves many services, each with one HTTP port and one pod. Every
-// proxy receives them over delta ADS from the same kind of control plane, but
-// Envoy receives neither Istio's extensions nor workloads.
+// manyServicesScenarios returns the scenarios that measure configuration at
+// scale. The waypoint serves many services, each with one HTTP port and one
+// pod. Every proxy receives them over delta ADS from the same kind of control
+// plane, but Envoy receives neither Istio's extensions nor workloads.
 //
-// Each row measures the following:
+// Each scenario measures the following:
 //
 //   - Ready: the time from just before the process starts to the response to a
 //     request for the last service.
@@ -67,7 +67,8 @@ const (
 	serviceAddInterval = time.Second
 )
 
-// A scaleMeasurement holds the state of one measurement with many services.
+// A manyServicesMeasurement holds the state of one measurement with many
+// services.
 type manyServicesMeasurement struct {
 	lab          *Lab
 	resources    *testmesh.ServiceResources

@@ -9,9 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// tcpRows returns the rows that use a plain TCP port. Their cost is the lower
-// bound for the HTTP rows with the same number of tunnels, because the same
-// bytes pass through the same tunnels without being parsed.
+// tcpScenarios returns the benchmark scenarios that use a plain TCP port. Their
+// cost is the lower bound for the HTTP scenarios with the same number of
+// tunnels, because the same bytes pass through the same tunnels without being
+// parsed.
 func tcpScenarios() []Scenario {
 	row := func(name, description string, run func(context.Context, *measurement) error) Scenario {
 		return Scenario{

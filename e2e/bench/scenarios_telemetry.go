@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// telemetryRows returns the rows that measure the cost of access logs, tracing
-// and metrics. By default, access logs are off and tracing samples only one
-// request in a hundred.
+// telemetryScenarios returns the benchmark scenarios that measure the cost of
+// access logs, tracing and metrics. By default, access logs are off and tracing
+// samples only one request in a hundred.
 func telemetryScenarios() []Scenario {
 	var rows []Scenario
 	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
@@ -49,8 +49,8 @@ type telemetrySinks struct {
 	samplePercent  float64 // percentage of requests that are traced
 }
 
-// startSinks starts the telemetry receivers that row needs and configures setup
-// to use them.
+// startTelemetrySinks starts the telemetry receivers that row needs and
+// configures setup to use them.
 func (l *Lab) startTelemetrySinks(row Scenario, setup *proxyproc.ProxySetup) (*telemetrySinks, error) {
 	var t telemetrySinks
 	var err error
@@ -93,8 +93,8 @@ func (t *telemetrySinks) stdoutError() error {
 	return errors.New(t.accessLogLines.InitialOutput())
 }
 
-// flushTimeout is how long to wait for the last log lines and spans. The
-// proxies flush them after one or five seconds.
+// telemetryFlushTimeout is how long to wait for the last log lines and spans.
+// The proxies flush them after one or five seconds.
 const telemetryFlushTimeout = 10 * time.Second
 
 // waitForDelivery waits until the sinks have received the log lines and spans

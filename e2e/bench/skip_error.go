@@ -2,8 +2,8 @@ package bench
 
 import "slices"
 
-// A SkipError reports that a row cannot be measured, for a reason that is not a
-// failure. The report lists skipped rows.
+// A SkipError reports that a benchmark scenario cannot be measured, for a
+// reason that is not a failure. The report lists skipped scenarios.
 type SkipError struct {
 	Scenario  string `json:"row"`
 	ProxyName string `json:"subject"`

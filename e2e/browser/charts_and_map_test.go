@@ -31,13 +31,13 @@ func click(ctx context.Context, t *testing.T, selector string) {
 	waitUntil(ctx, t, fmt.Sprintf(`document.querySelector(%q)?.dispatchEvent(new MouseEvent("click"))`, selector))
 }
 
-// hasPath returns an expression that is true if the SVG path at selector is not
-// empty.
+// hasSVGPathExpr returns an expression that is true if the SVG path at selector
+// is not empty.
 func hasSVGPathExpr(selector string) string {
 	return fmt.Sprintf(`document.querySelector(%q)?.getAttribute("d")`, selector)
 }
 
-// checkLayouts verifies that the page fits wide and narrow windows in both
+// checkPageLayouts verifies that the page fits wide and narrow windows in both
 // themes, and that the denied column is visible.
 func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
@@ -129,8 +129,8 @@ func TestChartsAndMap(t *testing.T) {
 	}
 }
 
-// largeMesh returns the responses of a waypoint with 1,100 Services, 40 callers
-// and a full history.
+// largeMeshResponses returns the responses of a waypoint with 1,100 Services,
+// 40 callers and a full history.
 func largeMeshResponses(t *testing.T) map[string]string {
 	type object = map[string]any
 	now := time.Now()

@@ -40,8 +40,9 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	}
 }
 
-// unchangedPaths returns the paths of the values in defaults that are missing
-// from changed or have the same value there.
+// unchangedValuePaths returns the paths of the Helm values that the map changed
+// does not override. These are the values in defaults that are missing from
+// that map or have the same value there.
 func unchangedValuePaths(path string, defaults, changed any) (paths []string) {
 	d, ok := defaults.(map[string]any)
 	if c, both := changed.(map[string]any); ok && both && len(d) > 0 {

@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Objects holds the decoded objects of a rendered chart. Each map is keyed by
-// "namespace/name".
+// ChartObjects holds the decoded objects of a rendered chart. Each map is keyed
+// by "namespace/name".
 type ChartObjects struct {
 	Deployments       map[string]*appsv1.Deployment
 	Services          map[string]*corev1.Service

@@ -23,8 +23,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Rendered holds the manifests that "helm install" would apply and the notes
-// that it would print.
+// RenderedChart holds the manifests that "helm install" would apply and the
+// notes that it would print.
 type RenderedChart struct {
 	// Manifests has one object per element, ordered by template name and then
 	// by waypoint.

@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// logsOverHTTP is an EnvoyFilter that sends the access logs of echo-v2 to the
-// collector's OTLP/HTTP port. No extension provider can configure that.
+// otlpHTTPLogsYAML is an EnvoyFilter that sends the access logs of echo-v2 to
+// the collector's OTLP/HTTP port. No extension provider can configure that.
 const otlpHTTPLogsYAML = `
 ---
 apiVersion: networking.istio.io/v1alpha3
@@ -45,8 +45,8 @@ spec:
               body: {string_value: "%REQ(:METHOD)% %REQ(:PATH)% %RESPONSE_CODE% %RESPONSE_FLAGS%"}
 `
 
-// logsOverGRPC is a Telemetry resource that sends the access logs of echo-v1 to
-// the collector over gRPC, which is the usual setup.
+// otlpGRPCLogsYAML is a Telemetry resource that sends the access logs of
+// echo-v1 to the collector over gRPC, which is the usual setup.
 const otlpGRPCLogsYAML = `
 ---
 apiVersion: telemetry.istio.io/v1

@@ -113,8 +113,8 @@ func startReceiver(
 	return parts, nil
 }
 
-// forwardingImage returns a container image that relays each connection to the
-// address to. It is used for servers that open their own listener.
+// forwardingImage returns a container image that relays each connection to
+// targetAddr. It is used for servers that open their own listener.
 func forwardingImage(targetAddr string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {

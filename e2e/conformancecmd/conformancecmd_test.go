@@ -31,7 +31,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// intendedConfig holds the manifests that the cluster declares. The service
+// declaredManifests holds the manifests that the cluster declares. The service
 // address is the one that package e2e/internal/testmesh uses.
 const declaredManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
 
@@ -78,8 +78,8 @@ spec:
   - to: [{operation: {paths: ["/cart/internal/*"]}}]
 `
 
-// policyFaults lists replacements in intendedConfig. Each simulates a waypoint
-// that enforces something other than the declared policies.
+// policyFaults lists replacements in declaredManifests. Each simulates a
+// waypoint that enforces something other than the declared policies.
 var policyFaults = []struct{ name, old, new string }{
 	{"none", "", ""},
 	{"every policy is left out", readOnlyPolicy + denyInternalPolicy, ""},

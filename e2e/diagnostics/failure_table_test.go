@@ -18,7 +18,7 @@ type failureTable struct {
 	cases                 []failureCase
 }
 
-// A failureRow describes one kind of failure:
+// A failureCase describes one kind of failure:
 //
 //	A Service whose selector matches no pod.
 //	ask      GET orders:80/ => 503
@@ -35,8 +35,8 @@ type failureCase struct {
 	requests                            []string
 	cause, denyingPolicy, configProblem string
 	reason, hint                        string
-	// application is the status of a response that the application sent, for
-	// rows that are neither failures nor denials.
+	// applicationStatus is the status of a response that the application sent,
+	// for rows that are neither failures nor denials.
 	applicationStatus string
 	// service, if set, is the Service that the client called, as
 	// NAME.NAMESPACE. The log, /top and /tap must all show the request under

@@ -91,9 +91,9 @@ type observedMesh struct {
 	admin *admin.Server
 }
 
-// checkReports returns an error that names the first source that does not
-// report the failure as r describes it. The sources are the log, /top and the
-// metrics.
+// checkFailureReports returns an error that names the first source that does
+// not report the failure as r describes it. The sources are the log, /top and
+// the metrics.
 func (w *observedMesh) checkFailureReports(r *failureCase) error {
 	var top admin.TopSnapshot
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {

@@ -74,8 +74,8 @@ func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
 	})
 }
 
-// respondAndWait returns an application that sends text after a request and
-// then keeps the connection open.
+// replyAndStayOpenImage returns an application that sends text after a request
+// and then keeps the connection open.
 func replyAndStayOpenImage(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEachConn(l, func(c net.Conn) {
@@ -87,7 +87,7 @@ func replyAndStayOpenImage(text string) fake.Image {
 	}
 }
 
-// serveEach calls serve for each connection of l, and then closes the
+// serveEachConn calls serve for each connection of l, and then closes the
 // connection.
 func serveEachConn(l net.Listener, serve func(net.Conn)) {
 	for {

@@ -16,16 +16,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// bearer returns a quoted Authorization value with a token that has the given
-// claims. The signature is invalid, but the proxy checks the claims first.
+// bearerTokenHeader returns a quoted Authorization value with a token that has
+// the given claims. The signature is invalid, but the proxy checks the claims
+// first.
 func bearerTokenHeader(claims string) string {
 	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
 	return fmt.Sprintf(`"Bearer %s.%s.%s"`, encode(`{"alg":"ES256"}`),
 		encode(`{"iss":"issuer@example","sub":"a",`+claims+`}`), encode(strings.Repeat("x", 64)))
 }
 
-// watch starts the sources of the admin UI that only collect data while it is
-// open, and returns the live requests.
+// watchFailedRequests returns a channel of the failed requests that the
+// waypoint's tap reports. It also starts the /top statistics, which are
+// collected only while they are being viewed.
 func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 	t.Helper()
 	w.httpGet(w.admin.AdminAddr().String(), "/top")
@@ -35,8 +37,9 @@ func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 	return watcher.Requests
 }
 
-// checkAttribution verifies that the live requests and the route counts show
-// the row's request under the Service that the client called.
+// checkServiceAttribution verifies that the tapped requests and the per-route
+// counts show the request of the failure case r under the Service that the
+// client called.
 func (w *observedMesh) checkServiceAttribution(t *testing.T, r *failureCase, live <-chan *tap.Request) {
 	t.Helper()
 	host := func(service string) string {

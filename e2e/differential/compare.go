@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// compareOutcomes evaluates view with authz and compares the outcome with
-// Envoy's. If they differ deliberately, it returns the responsible exceptions.
-// Otherwise, difference describes the mismatch, or is empty if the outcomes
-// agree.
+// compareOutcomes evaluates the request view with package authz and compares
+// the outcome with Envoy's. If the outcomes differ deliberately, it returns the
+// exceptions that explain the difference. Otherwise, the result difference
+// describes the mismatch, or is empty if the outcomes agree.
 func compareOutcomes(
 	s *pair.PolicySet, c *pair.CompiledPolicySet, view *authz.Request, envoy pair.ChainOutcome, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
@@ -29,10 +29,11 @@ func compareOutcomes(
 	return exceptions, ""
 }
 
-// explainDifference returns the exceptions that account for the difference
-// between authz's outcome ours and the outcome envoy. It returns false unless
-// the oracle matches Envoy without exceptions and matches authz with all of
-// them. Each returned exception changes the oracle's outcome.
+// explainDifference returns the deliberate exceptions that account for the
+// difference between the outcome of package authz (the argument ours) and that
+// of Envoy. It returns false unless the oracle matches Envoy without exceptions
+// and matches authz with all of them. Each returned exception changes the
+// oracle's outcome.
 func explainDifference(
 	s *pair.PolicySet, view *authz.Request, ours, envoy pair.ChainOutcome,
 ) (oracle.EnvoyDeviation, bool) {

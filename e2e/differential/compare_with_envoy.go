@@ -22,8 +22,8 @@ const (
 	maxConcurrentConns   = 16 // Envoy has a single worker
 )
 
-// A Failure is a pair for which authz and Envoy differ in a way that no
-// exception explains.
+// A Failure is a policy set and a request for which package authz and Envoy
+// differ in a way that no deliberate exception explains.
 type Failure struct {
 	PolicySet   *pair.PolicySet
 	Request     *pair.Request
@@ -34,11 +34,11 @@ type Failure struct {
 // A Report holds the statistics and failures of a differential run.
 type Report struct {
 	ComparisonCount, PolicySetCount int
-	// Denied is the number of pairs that Envoy denied. WithMatchedPolicy is the
-	// number for which it named a matching policy.
+	// DeniedCount is the number of requests that Envoy denied.
+	// MatchedPolicyCount is the number for which it named a matching policy.
 	DeniedCount, MatchedPolicyCount int
-	// Malformed counts the requests that Envoy rejected before they reached its
-	// filters, by Envoy's reason.
+	// MalformedByReason counts the requests that Envoy rejected before they
+	// reached its filters, by Envoy's reason.
 	MalformedByReason map[string]int
 	// DeliberateDifferences counts the pairs whose difference is explained, by
 	// exception.
@@ -57,8 +57,9 @@ func newReport() *Report {
 // maxFailures is the number of failures that a report keeps.
 const maxFailures = 8
 
-// CompareHTTP compares authz with e on at least the given number of HTTP pairs,
-// generated from seed. It stops early after maxFailures failures.
+// CompareHTTP compares the decisions of package authz with those of the Envoy e
+// on at least the given number of policy set and HTTP request pairs, generated
+// from seed. It stops early after maxFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxFailures; load++ {
@@ -109,7 +110,7 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	return r, nil
 }
 
-// generateSets generates and compiles the policy sets for one Envoy
+// generatePolicySets generates and compiles the policy sets for one Envoy
 // configuration. Half are raw RBAC protobufs, and half are translated from
 // AuthorizationPolicy objects.
 func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*pair.CompiledPolicySet, error) {
@@ -195,8 +196,8 @@ func (r *Report) checkReply(
 	r.recordComparison(s, compiled, request, c, view, envoy)
 }
 
-// recordPair compares authz's outcome for one pair with the outcome envoy, and
-// updates the statistics in r.
+// recordComparison compares the outcome of package authz for one policy set and
+// request with Envoy's outcome, and updates the statistics in r.
 func (r *Report) recordComparison(
 	s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSpec, view *authz.Request,
 	envoy pair.ChainOutcome,

@@ -91,7 +91,8 @@ func envoyAccepts(t *testing.T, s *pair.PolicySet) (bool, string) {
 	case !errors.As(err, &rejected) && ctx.Err() == nil:
 		t.Fatal(err)
 	}
-	if err := e.LoadPolicySets(context.Background(), nil); err != nil { // Envoy must still accept other sets
+	// Envoy must still accept other sets.
+	if err := e.LoadPolicySets(context.Background(), nil); err != nil {
 		t.Fatal(err)
 	}
 	return false, err.Error()

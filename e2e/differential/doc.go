@@ -21,7 +21,7 @@
 // # Accepted differences
 //
 // authz is safer than Envoy in a few documented cases
-// ([oracle.ExceptionNames]). A disagreement is accepted only if the oracle
+// ([oracle.DeviationNames]). A disagreement is accepted only if the oracle
 // without exceptions matches Envoy exactly and the oracle with all exceptions
 // matches authz exactly, including policy names and shadow results. An
 // exception therefore cannot hide another difference, and each use of one is

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// formatFixture formats a pair as a text fixture that can be pasted into the
-// test data of authz/rbac.
+// formatFixture formats a policy set and a request as a text fixture that can
+// be pasted into the test data of authz/rbac.
 func formatFixture(s *pair.PolicySet, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
 	for i, f := range s.Filters {

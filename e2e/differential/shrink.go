@@ -8,8 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/shrink"
 )
 
-// Shrink replaces the failure's pair with the smallest one it finds for which
-// authz and Envoy still differ on the same connection.
+// Shrink replaces the failure's policy set and request with the smallest ones
+// it finds for which package authz and Envoy still differ on the same
+// connection.
 func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {

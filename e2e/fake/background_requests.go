@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// maxBackgroundRequests limits the load that one "meanwhile" line generates.
+// maxBackgroundRequests limits the number of requests that a fixture line with
+// the "meanwhile" option sends in the background.
 const maxBackgroundRequests = 20000
 
-// startBackground runs a "meanwhile" or "aside" line on a separate client,
-// while the fixture continues with the next line.
+// startBackgroundRequests runs a fixture request that has the "meanwhile" or
+// "aside" option on a separate client, while the fixture continues with the
+// next line.
 func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 	if x.stopBackground == nil {
 		x.stopBackground = make(chan struct{})
@@ -43,7 +45,8 @@ func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 	<-started
 }
 
-// endBackground stops the background lines and waits for them.
+// stopBackgroundRequests stops the fixture requests that run in the background,
+// and waits for them to finish.
 func (x *fixtureRunner) stopBackgroundRequests() {
 	if x.stopBackground != nil {
 		close(x.stopBackground)

@@ -106,7 +106,7 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 }
 
 // receivedResource returns the named xDS resource as istiod sent it to the
-// Server.
+// waypoint.
 func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
 	r, ok := m.Waypoint.XDS().Get(typeURL, name)

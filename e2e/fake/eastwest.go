@@ -59,8 +59,8 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
-// networkAddress returns address qualified by network, as a key of Mesh.hosts.
-// The empty network is the waypoint's.
+// networkQualifiedAddress returns address qualified by network, as a key of
+// Mesh.loopbackByVirtualAddr. The empty network is the waypoint's.
 func networkQualifiedAddress(network, address string) string {
 	return strings.TrimPrefix(network+"/"+address, "/")
 }
@@ -96,9 +96,9 @@ func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 	return out
 }
 
-// lookupApplication returns the real address of the application that a CONNECT
-// request to p refers to. authority is either the pod's address or the name of
-// a service that the pod belongs to.
+// lookupApplicationAddr returns the real address of the application that a
+// CONNECT request to p refers to. authority is either the pod's address or the
+// name of a service that the pod belongs to.
 func (p *Pod) lookupApplicationAddr(authority string) (real string, ok bool) {
 	if real, ok = p.mesh.lookupVirtualAddr("app " + authority); ok {
 		return real, true

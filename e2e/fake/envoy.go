@@ -25,7 +25,7 @@ import (
 )
 
 // A realEnvoy is a stock Envoy that takes the place of the waypoint. It
-// receives the configuration that istiod sends to the Server, without Istio's
+// receives the configuration that istiod sends to gowaypoint, without Istio's
 // own extensions. It also receives all updates, so it keeps its connections
 // across changes, as it would in a cluster.
 //
@@ -41,8 +41,8 @@ type realEnvoy struct {
 }
 
 // startEnvoy starts an Envoy that uses the DNS server at dns, and directs the
-// mesh's clients to it. The Server must already have received its complete
-// configuration from istiod.
+// mesh's clients to it. The gowaypoint server must already have received its
+// complete configuration from istiod.
 func (m *Mesh) startEnvoy(dns string) {
 	t := m.T
 	t.Helper()
@@ -105,7 +105,7 @@ func (m *Mesh) syncEnvoy() {
 	}
 }
 
-// syncResources sends the Server's current resources to Envoy and waits until
+// syncResources sends gowaypoint's current resources to Envoy and waits until
 // Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
 	all, err := e.stockEnvoyResources()
@@ -129,7 +129,7 @@ func (e *realEnvoy) waitForACKs() {
 	})
 }
 
-// stockResources returns the Server's xDS resources in a form that a stock
+// stockEnvoyResources returns gowaypoint's xDS resources in a form that a stock
 // Envoy accepts.
 func (e *realEnvoy) stockEnvoyResources() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
@@ -199,7 +199,7 @@ func (e *realEnvoy) stockEnvoyResources() ([]*discoveryv3.Resource, error) {
 	return out, nil
 }
 
-// resourcesAsJSON returns the Server's xDS resources with the type URL url, as
+// resourcesAsJSON returns gowaypoint's xDS resources with the type URL url, as
 // JSON objects.
 func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
 	for _, entry := range m.Waypoint.XDS().Snapshot(url).Entries {
@@ -263,7 +263,8 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 	return s, proto.Unmarshal(r.Bytes(), s)
 }
 
-// isEnvoyRun reports whether this process runs its tests against a real Envoy.
+// isTestingRealEnvoy reports whether this process runs its tests against a real
+// Envoy.
 func isTestingRealEnvoy() bool { return os.Getenv(envoyRunEnvVar) != "" }
 
 // envoyRunEnvVar is the environment variable that is set in the child process

@@ -105,7 +105,8 @@ type fixtureSection struct {
 	requests []*fixtureRequest
 }
 
-// A requestLine is one parsed line of a fixture's requests section.
+// A fixtureRequest is one parsed line of a fixture's requests section: a
+// request and its expected outcome.
 type fixtureRequest struct {
 	lineNumber int
 	sourceText string
@@ -311,8 +312,8 @@ func parseExpectation(w string) (expectation, error) {
 	return expectation{key: k, value: v}, nil
 }
 
-// parseWord splits w, which has the form key=value, key~value, key:value or
-// key. The value may be a quoted Go string.
+// parseKeyValueWord splits w, which has the form key=value, key~value,
+// key:value or key. The value may be a quoted Go string.
 func parseKeyValueWord(w string) (key, value, op string, err error) {
 	i := strings.IndexAny(w, "=~:")
 	if i < 0 {

@@ -28,27 +28,27 @@ type fixtureRunner struct {
 	tcpSessions     map[string]*tcpSession
 	webSockets      map[string]*websocket.Conn
 	accessLogChecks []accessLogCheck
-	// unloggedIDs lists the request IDs that must be absent from the access log
-	// once the expected lines have appeared.
+	// unloggedRequestIDs lists the request IDs that must be absent from the
+	// access log once the expected lines have appeared.
 	unloggedRequestIDs []string
-	// censusSeen records the lines of the fixture's census section that have
-	// been observed.
+	// unsupportedConfigSeen records the lines of the fixture's census section
+	// that have been observed.
 	unsupportedConfigSeen map[string]bool
-	// backgroundLines tracks the background lines, which run until
+	// backgroundRequests tracks the background lines, which run until
 	// stopBackground is closed.
 	backgroundRequests sync.WaitGroup
 	stopBackground     chan struct{}
 }
 
-// An outcome is the observed result of one request.
+// A requestOutcome is the observed result of one request.
 type requestOutcome struct {
 	values    map[string]string // by expectation key
 	requestID string            // x-request-id, or "" if there is none
 	duration  time.Duration
 }
 
-// A logCheck is an expectation about the access log. It is checked later,
-// because the log is written asynchronously.
+// An accessLogCheck is an expectation about the access log. It is checked
+// later, because the log is written asynchronously.
 type accessLogCheck struct {
 	request   *fixtureRequest
 	requestID string
@@ -154,10 +154,10 @@ func (m *Mesh) Do(t testing.TB, line string) {
 	}
 }
 
-// checkCensus fails the test for every problem in the unsupported-configuration
-// report that the fixture does not expect. The problems are fields that fail
-// closed, fields that are reported without a reason, and resources that reject
-// all traffic or are held back.
+// checkUnsupportedConfig fails the test for every problem in the
+// unsupported-configuration report that the fixture does not expect. The
+// problems are fields that fail closed, fields that are reported without a
+// reason, and resources that reject all traffic or are held back.
 func (x *fixtureRunner) checkUnsupportedConfig() {
 	x.t.Helper()
 	if isTestingRealEnvoy() { // Envoy has no census
@@ -222,8 +222,8 @@ func (x *fixtureRunner) runRequest(r *fixtureRequest) {
 	}
 }
 
-// outcomes returns an iterator that sends the requests of r and yields their
-// outcomes. The requests are sent sequentially while the caller keeps
+// sendRequests returns an iterator that sends the requests of r and yields
+// their outcomes. The requests are sent sequentially while the caller keeps
 // iterating, or concurrently if r has the "together" option.
 func (x *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcome, error] {
 	timed := func() (*requestOutcome, error) {
@@ -256,8 +256,8 @@ func (x *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcom
 	}
 }
 
-// attemptLine sends the requests of r once. It returns a message for each unmet
-// expectation, and the access log checks that remain to be done.
+// attemptRequest sends the requests of r once. It returns a message for each
+// unmet expectation, and the access log checks that remain to be done.
 func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, logs []accessLogCheck) {
 	seen := map[string]bool{}
 	for o, err := range x.sendRequests(r) {

@@ -38,8 +38,8 @@ type Pod struct {
 	onDeadNode   bool                    // the pod's node is unresponsive
 }
 
-// deadNode is the nodeName for pods that Kubernetes still considers ready, but
-// whose address does not respond at all.
+// deadNodeName is the nodeName for pods that Kubernetes still considers ready,
+// but whose address does not respond at all.
 const deadNodeName = "dead"
 
 // An Image is an application that a pod runs. It serves connections from l
@@ -164,7 +164,7 @@ func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 	relayTunnel(w, r, appAddr)
 }
 
-// relayTunnel dials the TCP address real and copies data between that
+// relayTunnel dials the TCP address appAddr and copies data between that
 // connection and the CONNECT stream.
 func relayTunnel(w http.ResponseWriter, r *http.Request, appAddr string) {
 	var d net.Dialer

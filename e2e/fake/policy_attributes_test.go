@@ -72,8 +72,8 @@ var policyAttributes = []policyAttribute{
 	{name: "connection.sni", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", tlsOnly: true},
 }
 
-// rule returns a policy rule, as YAML, that matches the attribute against
-// value. If not is true, the rule matches any other value.
+// ruleYAML returns a policy rule, as YAML, that matches the attribute against
+// value. If negated is true, the rule matches any other value.
 func (a *policyAttribute) ruleYAML(value string, negated bool) string {
 	name := a.name
 	switch {
@@ -102,11 +102,11 @@ var trafficKinds = []struct {
 	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"gateway", 80, false}, {"TCP", 90, false}, {"TLS", 443, false},
 }
 
-// A policyService is a Service with a single policy on one attribute.
+// A serviceWithPolicy is a Service with a single policy on one attribute.
 type serviceWithPolicy struct {
 	policyAttribute
 	// deny selects the action DENY. negated selects the not-form of the field.
-	// usesMatchingValue selects matchingValue over otherValue.
+	// usesMatchingValue selects matchingValue over nonMatchingValue.
 	deny, negated, usesMatchingValue bool
 	ip                               string
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// serveSite runs an HTTP application whose response is controlled by request
-// headers:
+// serveScriptedResponses runs an HTTP application whose response is controlled
+// by request headers:
 //
 //	do-header: NAME: VALUE  adds a response header; may be repeated
 //	do-body: A|B|C          sets the body

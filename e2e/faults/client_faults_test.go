@@ -47,9 +47,9 @@ func clientConnScenario(when faultTiming) faultScenario {
 	}
 }
 
-// partialRequestScenario returns a scenario in which the client sends the
-// prefix of a request. Depending on the fault, the client then stops, sends
-// rest slowly, or sends invalid instead.
+// partialRequestScenario returns a fault scenario in which the client sends
+// only the prefix of a request. Depending on the fault, the client then stops,
+// slowly sends the string rest, or sends the string invalid.
 func partialRequestScenario(prefix, rest, invalid string) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

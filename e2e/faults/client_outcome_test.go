@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// An outcome is the result that a client saw and how long the client waited for
-// it.
+// A clientOutcome is the result that a client saw and how long the client
+// waited for it.
 type clientOutcome struct {
 	result  string
 	elapsed time.Duration

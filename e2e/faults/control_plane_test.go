@@ -31,8 +31,8 @@ func init() {
 	})
 }
 
-// faultDuration is the minimum duration of a fault in istiod or its CA. The
-// waypoint retries more than once in that time.
+// controlPlaneFaultDuration is the minimum duration of a fault in istiod or its
+// CA. The waypoint retries more than once in that time.
 const controlPlaneFaultDuration = 2 * time.Second
 
 // keepaliveDetectionTime is how long the waypoint takes to detect an
@@ -152,8 +152,8 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 	}
 }
 
-// startupScenario returns a scenario that starts a new waypoint while the relay
-// chosen by selectRelay has a fault. The elapsed time of the outcome is
+// startupFaultScenario returns a scenario that starts a new waypoint while the
+// relay chosen by selectRelay has a fault. The elapsed time of the outcome is
 // measured from the end of the fault.
 func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *faultRelay) faultScenario {
 	return func(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {

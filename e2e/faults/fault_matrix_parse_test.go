@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A matrixRow is one row of the fault matrix in cells.md.
+// A faultCase is one row of the fault matrix in cells.md.
 type faultCase struct {
 	peer, stage, fault     string
 	wantResult             string // the result that the client must see
@@ -21,12 +21,12 @@ type faultCase struct {
 
 func (c faultCase) String() string { return c.peer + ", " + c.stage + ", " + c.fault }
 
-// immediateLimit is the longest delay that counts as immediate. It is shorter
-// than any of the waypoint's timeouts.
+// maxImmediateDelay is the longest delay that counts as immediate. It is
+// shorter than any of the waypoint's timeouts.
 const maxImmediateDelay = 1500 * time.Millisecond
 
-// readMatrix parses cells.md and returns the rows to test. It fails the test
-// unless every combination of party, stage and fault appears exactly once,
+// readFaultMatrix parses cells.md and returns the rows to test. It fails the
+// test unless every combination of party, stage and fault appears exactly once,
 // either as a row to test or in the table of omitted cases.
 func readFaultMatrix(t *testing.T) (cells []faultCase) {
 	t.Helper()
@@ -94,8 +94,8 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxImmediateDelay, nil
 }
 
-// check returns an error if o does not match the row. The busy argument is the
-// delay that machine load may have added.
+// checkOutcome returns an error if o does not match the row. The busy argument
+// is the delay that machine load may have added.
 func (c faultCase) checkOutcome(o clientOutcome, busy time.Duration) error {
 	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+busy {
 		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,

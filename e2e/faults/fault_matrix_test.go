@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestFaultMatrix verifies every row of cells.md. Each party gets a separate
-// waypoint, which also serves continuous requests to a neighbor service that
-// the faults must not affect. Afterward, the waypoint must not hold more
-// resources than before.
+// TestFaultMatrix verifies every row of the fault matrix in cells.md. Each
+// faulty peer, such as an endpoint or istiod, gets a separate waypoint, which
+// also serves continuous requests to a neighbor service that the faults must
+// not affect. Afterward, the waypoint must not hold more resources than before.
 func TestFaultMatrix(t *testing.T) {
 	cells := readFaultMatrix(t)
 	machineLoad.start(t)

@@ -30,15 +30,15 @@ var allFaults = []string{faultRefused, faultReset, faultClose, faultSilence, fau
 type faultTiming int
 
 const (
-	// onConnect applies the fault as soon as a connection is opened. Existing
-	// connections are closed.
+	// faultOnConnect applies the fault as soon as a connection is opened.
+	// Existing connections are closed.
 	faultOnConnect  faultTiming = iota
 	faultOnNextData             // with the next bytes for the waypoint
 	faultMidBody                // after midBodyOffset bytes
 )
 
-// midBodyOffset is the number of bytes that are relayed before a midBody fault
-// occurs.
+// midBodyOffset is the number of bytes that are relayed before a faultMidBody
+// fault occurs.
 const midBodyOffset = 8 << 10
 
 // A faultRelay is a TCP relay between the waypoint and one of its peers. It is
@@ -46,8 +46,8 @@ const midBodyOffset = 8 << 10
 type faultRelay struct {
 	addr string                   // listen address
 	dial func() (net.Conn, error) // connects to the relay's target
-	// frontsWaypoint is true if the relay's target is the waypoint rather than
-	// a peer. Faults then affect the data that a client sends.
+	// targetIsWaypoint is true if the relay's target is the waypoint rather
+	// than a peer. Faults then affect the data that a client sends.
 	targetIsWaypoint bool
 
 	mu sync.Mutex

@@ -27,8 +27,8 @@ type delaySample struct {
 	duration time.Duration // estimated delay for a whole request
 }
 
-// hopsPerRequest is the number of scheduling delays in one request: the client,
-// the waypoint and the pod, in both directions.
+// schedulingDelaysPerRequest is the number of scheduling delays in one request:
+// the client, the waypoint and the pod, in both directions.
 const schedulingDelaysPerRequest = 6
 
 // start begins to measure delays by sending a byte to an echo server and back
@@ -59,9 +59,9 @@ func (m *loadMonitor) start(t *testing.T) {
 // probeInterval is how long the monitor sleeps between probes.
 const probeInterval = 20 * time.Millisecond
 
-// pause sleeps for probeInterval and records by how much it overslept. The
-// monitor spends nearly all of its time here, so this is where a stall of the
-// process shows up.
+// sleepAndRecordDelay sleeps for probeInterval and records by how much it
+// overslept. The monitor spends nearly all of its time here, so this is where a
+// stall of the process shows up.
 func (m *loadMonitor) sleepAndRecordDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()
@@ -74,7 +74,7 @@ func (m *loadMonitor) sleepAndRecordDelay() {
 }
 
 // maxDelaySince returns the longest delay that machine load may have added to a
-// request since began.
+// request since the given time.
 func (m *loadMonitor) maxDelaySince(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -58,8 +58,8 @@ var podSpecs = map[string]struct {
 // its access log.
 var processLogLine = regexp.MustCompile(`(?m)^(time=|panic|fatal|goroutine).*$`)
 
-// A testEnv is a mesh with one waypoint, in which every peer of the waypoint is
-// behind a faultRelay.
+// A faultTestMesh is a mesh with one waypoint, in which every peer of the
+// waypoint is behind a faultRelay.
 type faultTestMesh struct {
 	t            *testing.T
 	ca           *testmesh.CA
@@ -70,12 +70,12 @@ type faultTestMesh struct {
 	podRelays    map[string]*faultRelay // by pod name
 	istiodRelay  *faultRelay            // in front of the xDS server
 	caRelay      *faultRelay            // in front of the CA
-	// clients acts as one node's ztunnel. All well-behaved clients share its
+	// clientPool acts as one node's ztunnel. All well-behaved clients share its
 	// connection.
 	clientPool *ztun.Pool
 }
 
-// envOptions configures a testEnv and its waypoint.
+// meshOptions configures a faultTestMesh and its waypoint.
 type meshOptions struct {
 	pods []string
 	// useCA makes the waypoint get its certificate from the CA instead of a
@@ -143,9 +143,9 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	return s
 }
 
-// networkCount is the number of networks allocated so far. Each testEnv gets a
-// separate loopback network, in a range that depends on the process ID and lies
-// above the benchmark's range.
+// loopbackNetworkCount is the number of networks allocated so far. Each
+// faultTestMesh gets a separate loopback network, in a range that depends on
+// the process ID and lies above the benchmark's range.
 var loopbackNetworkCount atomic.Int32
 
 func newLoopbackNetwork() string {

@@ -10,12 +10,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A scenario injects fault at one stage, runs a client and returns the client's
-// outcome. When it returns, the fault has ended and the waypoint has recovered.
+// A faultScenario injects the named fault at one stage of the waypoint's work,
+// runs a client and returns the client's outcome. When it returns, the fault
+// has ended and the waypoint has recovered.
 type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutcome
 
-// A party is a peer or resource that the waypoint waits for, with one scenario
-// for each stage at which a fault can occur.
+// A faultyPeer is a peer or resource that the waypoint waits for, with one
+// scenario for each stage at which a fault can occur.
 type faultyPeer struct {
 	meshOptions
 	scenarios map[string]faultScenario
@@ -24,7 +25,8 @@ type faultyPeer struct {
 	sequential bool
 }
 
-// parties holds the parties of cells.md by name.
+// faultyPeers holds, by name, the peers and resources that the fault matrix in
+// cells.md lists as parties.
 var faultyPeers = map[string]faultyPeer{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
 		scenarios: map[string]faultScenario{
@@ -56,8 +58,9 @@ var faultyPeers = map[string]faultyPeer{
 }
 
 // podFaultScenario returns a scenario that injects a fault into the connection
-// to pod while a client requests path from service. The fault occurs at when,
-// except that "connection refused" always occurs on connect.
+// to pod while a client requests path from service. The argument when sets the
+// timing of the fault, except that "connection refused" always occurs on
+// connect.
 func podFaultScenario(pod, service, path string, when faultTiming) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

@@ -63,8 +63,8 @@ func (s *faultTestMesh) warmUp() error {
 	return err
 }
 
-// idleUsage returns the resource usage of the waypoint when it is idle and has
-// one connection to each pod.
+// idleResourceUsage returns the resource usage of the waypoint when it is idle
+// and has one connection to each pod.
 func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 	t.Helper()
 	s.clientPool.Close()
@@ -86,8 +86,8 @@ func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 }
 
 // checkNoLeaks fails the test if the waypoint keeps holding more resources than
-// in before. Until its upstream connections are dropped, the waypoint may have
-// one extra connection to each pod.
+// in baseline. Until its upstream connections are dropped, the waypoint may
+// have one extra connection to each pod.
 func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	t.Helper()
 	s.clientPool.Close()

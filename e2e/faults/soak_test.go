@@ -137,8 +137,8 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	return requests
 }
 
-// pushResources returns the resources of the nth push. The push resends every
-// listener and cluster with changed timeouts, and alternately removes and
+// resourcesForPush returns the resources of the nth push. The push resends
+// every listener and cluster with changed timeouts, and alternately removes and
 // restores the endpoint of one service.
 func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
@@ -159,9 +159,10 @@ func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Res
 	return out
 }
 
-// estimateGrowth estimates how much value has risen from the first sample to
-// the last. It uses the median slope over all pairs of samples, so that
-// isolated spikes from in-flight work have no effect.
+// estimateResourceGrowth estimates how much the quantity that the function
+// value extracts has risen from the first sample to the last. It uses the
+// median slope over all pairs of samples, so that isolated spikes from
+// in-flight work have no effect.
 func estimateResourceGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {

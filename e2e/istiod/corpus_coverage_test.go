@@ -43,8 +43,8 @@ func TestCorpusCoversFields(t *testing.T) {
 // empty.
 var mustBeEmptyFields = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
-// collectDeclaredFields adds the names of all fields and enum values of m and
-// its nested messages to into.
+// collectDeclaredFields adds the names of all fields and enum values of the
+// message m and its nested messages to the set names.
 func collectDeclaredFields(m protoreflect.MessageDescriptor, names map[string]bool) {
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
@@ -64,9 +64,9 @@ func collectDeclaredFields(m protoreflect.MessageDescriptor, names map[string]bo
 	}
 }
 
-// collectSetFields adds the names of the fields that are set in m and its
-// nested messages to into. It also adds the value of every enum field, even if
-// that is the default.
+// collectSetFields adds the names of the fields that are set in the message m
+// and its nested messages to the set names. It also adds the value of every
+// enum field, even if that is the default.
 func collectSetFields(m protoreflect.Message, names map[string]bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

@@ -12,14 +12,15 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
 
-// A valueForm is one way to write the values of a field. Its name becomes part
-// of the generated policy's name.
+// A fieldValueVariant is one way to write the values of a field. Its name
+// becomes part of the generated policy's name.
 type fieldValueVariant struct {
 	name   string
 	values []string
 }
 
-// singleValueForms returns one form for each name and value in pairs.
+// singleValueVariants returns one field value variant for each name and value
+// in pairs, which holds alternating names and values.
 func singleValueVariants(pairs ...string) []fieldValueVariant {
 	var out []fieldValueVariant
 	for i := 0; i < len(pairs); i += 2 {
@@ -28,8 +29,8 @@ func singleValueVariants(pairs ...string) []fieldValueVariant {
 	return out
 }
 
-// stringForms returns the forms for a field that istiod treats as a string with
-// an optional wildcard at either end.
+// stringValueVariants returns the value variants for a policy field that istiod
+// treats as a string with an optional wildcard at either end.
 func stringValueVariants(word, other string) []fieldValueVariant {
 	mid := len(word) / 2
 	return append(singleValueVariants(
@@ -321,8 +322,8 @@ var ruleConditions = []struct {
 
 const reviewsTargetRefs = `targetRefs: [{group: "", kind: Service, name: reviews}]`
 
-// actions lists the actions that the generated policies cycle through. The API
-// versions alternate too.
+// policyActions lists the actions that the generated policies cycle through.
+// The API versions alternate too.
 var policyActions = []string{"ALLOW", "DENY", "AUDIT"}
 
 func (f fieldValueVariant) toYAML() string {
@@ -335,8 +336,8 @@ func (f fieldValueVariant) toYAML() string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// negationVariants lists the formats for using a field in its positive form,
-// its negated form, or both.
+// fieldNegationFormats lists the formats for using a field in its positive
+// form, its negated form, or both.
 var fieldNegationFormats = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},

@@ -97,7 +97,8 @@ func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// isInvalid reports whether e is an object that every Istio release rejects.
+// isRejectedByAllReleases reports whether e is an object that every Istio
+// release rejects.
 func isRejectedByAllReleases(e *CorpusEntry) bool {
 	return strings.HasSuffix(e.FileBaseName, "invalid")
 }
@@ -115,7 +116,7 @@ func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// combinedCases returns n test cases, each with a few random objects that
+// multiObjectCases returns n test cases, each with a few random objects that
 // authz/istio accepts for release.
 func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
@@ -172,8 +173,9 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 	return out
 }
 
-// checkRejections verifies that istiod rejects exactly the expected objects. It
-// adds those that authz/istio nevertheless accepts to listed.
+// checkRejections verifies that istiod rejects exactly the expected corpus
+// objects. If authz/istio accepts a rejected object, checkRejections records
+// the object in the argument listed.
 func checkRejections(
 	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
 ) {
@@ -216,9 +218,10 @@ func usesNewFeature(e *CorpusEntry) bool {
 	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
 }
 
-// compareChains compares the filters for the test cases whose objects istiod
-// accepts. If authz/istio returns an error for such a case, the error is added
-// to listed, or fails the test if listed is nil.
+// compareChains compares the filter chains of istiod and authz/istio for the
+// test cases whose objects istiod accepts. If authz/istio returns an error for
+// such a case, the error is recorded in the argument listed, or fails the test
+// if that argument is nil.
 func compareChains(
 	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
 ) {

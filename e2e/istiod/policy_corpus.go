@@ -18,7 +18,7 @@ import (
 // A CorpusEntry is one object of the corpus: an AuthorizationPolicy or a
 // RequestAuthentication.
 type CorpusEntry struct {
-	// Topic is the name of the entry's file without its extension.
+	// FileBaseName is the name of the entry's file without its extension.
 	FileBaseName string
 	// YAML is the source of the object.
 	YAML string

@@ -33,8 +33,8 @@ var Releases = []Release{
 	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod", buildTag: "istio124"},
 }
 
-// Run evaluates requests in one batch with the release's istiod code. For an
-// older release, it must first build a binary, which takes minutes, so tests
+// RunIstiod evaluates requests in one batch with the release's istiod code. For
+// an older release, it must first build a binary, which takes minutes, so tests
 // normally use [Release.LoadRecording] instead.
 func (l Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
 	if l.modfile == "" {

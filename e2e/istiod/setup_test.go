@@ -114,8 +114,8 @@ func loadCorpus(t testing.TB) []*CorpusEntry {
 	return entries
 }
 
-// acceptanceDiffs collects the objects that only one of istiod and authz/istio
-// accepts, with the reason, grouped under titles.
+// validationDifferences collects the objects that only one of istiod and
+// authz/istio accepts, with the reason, grouped under titles.
 type validationDifferences struct {
 	file           string
 	reasonsByTitle map[string]map[string]string

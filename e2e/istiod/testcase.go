@@ -16,7 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A Mesh holds the mesh-wide settings under which policies are translated.
+// A MeshSettings holds the mesh-wide settings under which policies are
+// translated.
 type MeshSettings struct {
 	Name string
 	// RootNamespace, TrustDomain and TrustDomainAliases have Istio's default
@@ -28,8 +29,8 @@ type MeshSettings struct {
 	providers  []*meshv1alpha1.MeshConfig_ExtensionProvider
 }
 
-// newMesh returns a copy of m with its MeshConfig filled in. providers holds
-// the extension providers as YAML, and may be empty.
+// newMeshSettings returns a copy of m with its MeshConfig filled in. providers
+// holds the extension providers as YAML, and may be empty.
 func newMeshSettings(m MeshSettings, providers string) (*MeshSettings, error) {
 	fields := map[string]any{}
 	if m.RootNamespace != "" {
@@ -67,12 +68,12 @@ type WaypointChain struct {
 
 // A TestCase is one input that both istiod and authz/istio translate.
 type TestCase struct {
-	// Entries holds the corpus indexes of the objects in the cluster, oldest
-	// first.
+	// CorpusIndexes holds the corpus indexes of the objects in the cluster,
+	// oldest first.
 	CorpusIndexes []int
 	Mesh          *MeshSettings
 	Chain         *WaypointChain
-	// MultipleProviders is the feature flag
+	// MultipleAuthzProviders is the feature flag
 	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
 	MultipleAuthzProviders bool
 }
@@ -141,8 +142,8 @@ func fetchJWKS(uri string) (string, error) {
 	return string(body), err
 }
 
-// buildWithAuthz returns the filters that package istio generates for the test
-// case c and version v.
+// buildFilterChain returns the filters that package istio generates for the
+// test case c and version v.
 func (q *caseBatch) buildFilterChain(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
@@ -202,8 +203,8 @@ func (q *caseBatch) objectNames(c *TestCase) []string {
 	return out
 }
 
-// describe returns the settings and the objects of the test case c, for failure
-// messages.
+// describeCase returns the settings and the objects of the test case c, for
+// failure messages.
 func (q *caseBatch) describeCase(c *TestCase) string {
 	var texts []string
 	for _, i := range c.CorpusIndexes {

@@ -155,8 +155,8 @@ func (z *ztunnelRegistry) has(ip string) bool {
 	return z.peerListerByPodIP[ip] != nil
 }
 
-// Peers returns the distinct identities that have opened tunnels to the pod at
-// ip.
+// PeerIdentities returns the distinct identities that have opened tunnels to
+// the pod at ip.
 func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
 	peers := l.ztunnels.peerListerByPodIP[ip]
@@ -270,10 +270,10 @@ func (l *Lab) newMeshClient(
 	return l.newTunnelPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
 }
 
-// ObserverPool returns a pool that connects to a ready pod of the named
-// waypoint Service from the node, with the identity of serviceAccount. Unlike a
-// real ztunnel, the pool exposes the waypoint's certificate and the arrival of
-// a GOAWAY.
+// NewWaypointTunnelPool returns a pool that connects to a ready pod of the
+// named waypoint Service from the node, with the identity of serviceAccount.
+// Unlike a real ztunnel, the pool exposes the waypoint's certificate and the
+// arrival of a GOAWAY.
 func (l *Lab) NewWaypointTunnelPool(
 	ctx context.Context, namespace, serviceAccount, waypoint string,
 ) (*ztun.Pool, error) {
@@ -299,9 +299,10 @@ func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Cont
 	})
 }
 
-// cacheAddress returns a function that caches the result of resolve for 50 ms.
-// Tests open hundreds of tunnels per second, which would otherwise overload the
-// API server. A real ztunnel's view of the endpoints is about as stale.
+// cacheResolvedAddress returns a function that caches the result of resolve for
+// 50 ms. Tests open hundreds of tunnels per second, which would otherwise
+// overload the API server. A real ztunnel's view of the endpoints is about as
+// stale.
 func cacheResolvedAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
 	var mu sync.Mutex
 	var address string
@@ -385,8 +386,8 @@ func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (
 	return netip.AddrPortFrom(ip, port).String(), err
 }
 
-// WaitReady waits up to limit until exactly n pods match selector and all of
-// them are ready. It returns those pods.
+// WaitForReadyPods waits up to limit until exactly n pods match selector and
+// all of them are ready. It returns those pods.
 func (l *Lab) WaitForReadyPods(
 	ctx context.Context, namespace, selector string, n int, limit time.Duration,
 ) (pods []corev1.Pod, err error) {

@@ -53,9 +53,9 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 	load.stopAndCheck(t)
 }
 
-// waitForDecision waits until a POST on a new tunnel gets status, which shows
-// that a policy change is active. It then verifies that the very next request
-// on each keep-alive connection in kept gets the same status.
+// waitForPolicyChange waits until a POST on a new tunnel gets the given status,
+// which shows that a policy change is active. It then verifies that the very
+// next request of each given keep-alive client gets the same status.
 func (s *meshTest) waitForPolicyChange(t *testing.T, kept []*http.Client, status int) {
 	t.Helper()
 	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)
@@ -78,7 +78,8 @@ func (s *meshTest) setPodInService(ctx context.Context, t *testing.T, pod string
 	}
 }
 
-// waitVersions waits until responses arrive from exactly the versions in want.
+// waitForBackendVersions waits until responses arrive from exactly the versions
+// in want.
 func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	t.Helper()
 	client := s.waypointClient.HTTP(s.httpVIP, true)
@@ -200,9 +201,9 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	}
 }
 
-// newObserver returns a pool that connects to the waypoint independently of the
-// clients' ztunnels. The pool has one connection, which has already served a
-// request.
+// newWaypointTunnelPool returns a pool that connects to the waypoint
+// independently of the clients' ztunnels. The pool has one connection, which
+// has already served a request.
 func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
 	t.Helper()
 	o, err := s.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
@@ -290,8 +291,8 @@ func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	t.Logf("%d lines in %d access logs, %d errors", requests, len(files), errors)
 }
 
-// hasBenignFlags reports whether the response flags of an access log entry with
-// the given status code indicate no error. These flags are expected:
+// hasBenignResponseFlags reports whether the response flags of an access log
+// entry with the given status code indicate no error. These flags are expected:
 //
 //   - DC and DR occur when a client leaves a WebSocket or a gRPC stream. A gRPC
 //     client causes one or the other depending on whether its RST_STREAM is

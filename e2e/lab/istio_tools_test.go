@@ -276,9 +276,9 @@ func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
-// teamYAML defines a service account with admin-like permissions in the
-// namespace and permission to use Gateways, and a DENY policy on the
-// namespace's waypoint.
+// teamAccountAndPolicyYAML defines a service account with admin-like
+// permissions in the namespace and permission to use Gateways, and a DENY
+// policy on the namespace's waypoint.
 const teamAccountAndPolicyYAML = `
 apiVersion: v1
 kind: ServiceAccount

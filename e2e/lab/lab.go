@@ -241,8 +241,8 @@ func hostsFileEntries() string {
 	return fmt.Sprintf("%s istiod.istio-system.svc istiod.istio-system.svc.cluster.local istiod.istio-system\n", nodeIP)
 }
 
-// copyFiles copies the files in the directory from to the directory to. It does
-// not copy subdirectories.
+// copyFiles copies the files of one directory (the first argument) into another
+// (the second argument). It does not copy subdirectories.
 func copyFiles(from, to string, mode os.FileMode) error {
 	files, err := filepath.Glob(filepath.Join(from, "*"))
 	if err != nil {

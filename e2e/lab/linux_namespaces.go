@@ -15,31 +15,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 )
 
-// The outer process passes these environment variables to the inner process.
+// The test process passes these environment variables to the copy of itself
+// that it runs in new Linux namespaces.
 const (
 	envInsideNamespaces = "GOWAYPOINT_LAB_INSIDE" // set in the inner process
 	envToolsDir         = "GOWAYPOINT_LAB_TOOLS"  // the directory that build.sh created
-	// envPrograms names the directory with the built programs. The inner
+	// envProgramsDir names the directory with the built programs. The inner
 	// process removes that directory.
 	envProgramsDir = "GOWAYPOINT_LAB_PROGRAMS"
 )
 
-// envWaypoint names the environment variable that holds the absolute path of a
-// static waypoint binary to use instead of building cmd/waypoint.
+// envWaypointBinary names the environment variable that holds the absolute path
+// of a static waypoint binary to use instead of building cmd/waypoint.
 const envWaypointBinary = "GOWAYPOINT_LAB_WAYPOINT"
 
-// envArtifacts names the environment variable that holds the directory to which
-// all logs are copied.
+// envArtifactsDir names the environment variable that holds the directory to
+// which all logs are copied.
 const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
 
-// stateDir holds all state of the inner process. That process has a private,
-// in-memory /run.
+// stateDir holds all state of the test process that runs inside the lab's Linux
+// namespaces. That process has a private, in-memory /run.
 const stateDir = "/run/lab"
 
 // A Program is a command that a test uses in its custom images. It is built in
 // the test's module with the same flags as in build.sh, so that it reuses
 // Istio's packages from the build cache. It may need the machine's C library;
-// see [runner.Libraries].
+// see [runner.SharedLibraries].
 type Program struct {
 	Name    string // file name of the binary
 	Package string
@@ -187,8 +188,8 @@ func setUpNamespaces() error {
 // programs.
 var programsDir = filepath.Join(stateDir, "programs")
 
-// moveProgramsInside moves the built programs into the private /run, so that
-// nothing is left behind even if the outer process is killed.
+// moveProgramsToStateDir moves the built programs into the private /run, so
+// that nothing is left behind even if the outer process is killed.
 func moveProgramsToStateDir(from string) error {
 	if err := copyFiles(from, programsDir, 0o755); err != nil {
 		return err

@@ -22,12 +22,12 @@ import (
 // first GET, then methods that the policy denies.
 var testedMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
 
-// A scenario holds the state that the steps of TestWaypoint share.
+// A meshTest holds the state that the steps of TestWaypoint share.
 type meshTest struct {
 	*Lab
 	helloPods []corev1.Pod // helloworld v1 and v2
-	// clientPod and otherPod name the pods that send requests. Their service
-	// accounts are "client" and "other".
+	// clientPod and secondClientPod name the pods that send requests. Their
+	// service accounts are "client" and "other".
 	clientPod, secondClientPod string
 	httpVIP                    string     // helloworld's VIP and HTTP port
 	tcpVIP, grpcVIP            string     // helloworld's VIP and other ports
@@ -122,8 +122,8 @@ func (s *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector 
 	return pods
 }
 
-// waitReplaced waits until there is exactly one waypoint pod, which is ready
-// and is not the pod named old.
+// waitForWaypointReplacement waits until there is exactly one waypoint pod,
+// which is ready and is not the pod named old.
 func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T, old string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, func() error {
@@ -135,7 +135,7 @@ func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T,
 	})
 }
 
-// connect creates s.clientTunnels and waits until a request through the
+// connectClient creates s.waypointClient and waits until a request through the
 // waypoint succeeds.
 func (s *meshTest) connectClient(ctx context.Context, t *testing.T) {
 	t.Helper()

@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// watchMesh keeps l.directory in sync with istiod until ctx is done. It returns
-// once the directory has been populated.
+// watchZtunnelConfig keeps the lab's copy of the ztunnel configuration in sync
+// with istiod until ctx is done. It returns once the first configuration has
+// arrived.
 func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	metadata, err := structpb.NewStruct(map[string]any{
 		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystem, "NODE_NAME": nodeName,

@@ -55,8 +55,8 @@ func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error 
 	return nil
 }
 
-// A capturedClient is a [MeshClient] for a pod whose connections a real ztunnel
-// intercepts.
+// A realZtunnelClient is a [MeshClient] for a pod whose connections a real
+// ztunnel intercepts.
 type realZtunnelClient struct{ sandbox *runner.Sandbox }
 
 func (c realZtunnelClient) Connect(ctx context.Context, authority string) (net.Conn, error) {

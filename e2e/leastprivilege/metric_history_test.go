@@ -13,7 +13,7 @@ import (
 
 const day = 24 * time.Hour
 
-// A sampleHistory builds weeks of samples in the OpenMetrics format.
+// A metricHistory builds weeks of samples in the OpenMetrics format.
 type metricHistory struct {
 	strings.Builder
 	now time.Time

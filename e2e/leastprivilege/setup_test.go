@@ -72,8 +72,8 @@ func (w *workspace) run(command string) (output string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// try runs command and returns an error unless it exits with code and its
-// output contains every string in want.
+// checkCommand runs command and returns an error unless it exits with code and
+// its output contains every string in want.
 func (w *workspace) checkCommand(command string, code int, want ...string) error {
 	w.t.Helper()
 	out, got := w.run(command)

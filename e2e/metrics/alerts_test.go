@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// absentWhenHealthy maps the metrics that alerts use, but for which a healthy
-// waypoint has no series, to the reason.
+// metricsAbsentWhenHealthy maps the metrics that alerts use, but for which a
+// healthy waypoint has no series, to the reason.
 var metricsAbsentWhenHealthy = map[string]string{
 	"waypoint_config_behind_seconds": "one for each part that is behind",
 	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",

@@ -73,10 +73,10 @@ func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQue
 	return d.Title, queries
 }
 
-// fillVariables replaces the variables of Istio's dashboards in expr with
-// values that a user would choose. The reporter variable offers only source and
-// destination, so a user has to type "waypoint" or put var-qrep=waypoint in the
-// URL.
+// fillDashboardVariables replaces the variables of Istio's dashboards in expr
+// with values that a user would choose. The reporter variable offers only
+// source and destination, so a user has to type "waypoint" or put
+// var-qrep=waypoint in the URL.
 func fillDashboardVariables(expr string) string {
 	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m",
 		"$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
@@ -85,7 +85,7 @@ func fillDashboardVariables(expr string) string {
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
-// inapplicableReason returns the reason why expr cannot return data for a
+// queryInapplicableReason returns the reason why expr cannot return data for a
 // waypoint, or "" if it should return data. A single inapplicable selector is
 // enough, except in `a or b`, where both operands must be inapplicable.
 func queryInapplicableReason(expr string) (string, error) {

@@ -24,8 +24,8 @@ const (
 		" request_protocol response_code grpc_response_status response_flags connection_security_policy"
 	istioTCPLabels = istioPeerLabels + " request_protocol response_flags connection_security_policy"
 
-	// contractBucketBounds lists Envoy's default histogram bucket bounds as
-	// they appear in a scrape.
+	// istioBucketBounds lists Envoy's default histogram bucket bounds as they
+	// appear in a scrape.
 	istioBucketBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 " +
 		"3600000 +Inf"
 )
@@ -46,7 +46,7 @@ var istioStandardMetrics = []struct {
 	{"istio_tcp_sent_bytes_total", "counter", istioTCPLabels},
 }
 
-// contractOtherMetrics lists the metrics other than Istio's standard ones that
+// otherConsumedMetrics lists the metrics other than Istio's standard ones that
 // have known consumers: Istio's dashboards, Kiali, istioctl, the readiness
 // probe (under the names in Envoy's text format), and hosted Grafana's
 // allowlist.

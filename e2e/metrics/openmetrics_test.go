@@ -28,7 +28,8 @@ const (
 		"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 )
 
-// statsURLs returns the metrics URLs of a, keyed by the standard port number.
+// statsURLs returns the metrics URLs of the admin server a, keyed by the
+// standard port number.
 func statsURLs(a *admin.Server) map[string]string {
 	return map[string]string{
 		"15090": "http://" + a.PrometheusAddr().String() + "/stats/prometheus",

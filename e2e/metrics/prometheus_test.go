@@ -51,12 +51,12 @@ type promServer struct {
 // slow.
 const scrapeInterval = 500 * time.Millisecond
 
-// istioJob is the name of the job in Istio's Prometheus addon that scrapes pods
-// by their annotations.
+// istioScrapeJob is the name of the job in Istio's Prometheus addon that
+// scrapes pods by their annotations.
 const istioScrapeJob = "kubernetes-pods"
 
-// portJobYAML is the job from Istio's documentation that scrapes port 15090,
-// selected by the name of the container port.
+// envoyStatsJobYAML is the job from Istio's documentation that scrapes port
+// 15090, selected by the name of the container port.
 const envoyStatsJobYAML = `
 job_name: envoy-stats
 metrics_path: /stats/prometheus
@@ -66,10 +66,11 @@ relabel_configs:
   regex: '.*-envoy-prom'
 `
 
-// startPrometheus starts scraping the ports of a with the named jobs. The
-// discovered target is the pod that the chart renders, which the tests of
-// package chart verify to match the pod that istiod creates. Connections to
-// that pod's address are redirected to the ports of a.
+// startPrometheus starts a Prometheus that scrapes the ports of the admin
+// server a with the named jobs. The discovered target is the pod that the chart
+// renders, which the tests of package chart verify to match the pod that istiod
+// creates. Connections to that pod's address are redirected to the admin
+// server's ports.
 func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
 	s := &promServer{t: t, jobs: jobs, startTime: time.Now()}
@@ -109,8 +110,8 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 }
 
 // scrapeConfig returns a configuration with the named jobs, taken from Istio's
-// Prometheus addon and from portJobYAML. It removes their Kubernetes service
-// discovery, because the test supplies the targets.
+// Prometheus addon and from envoyStatsJobYAML. It removes their Kubernetes
+// service discovery, because the test supplies the targets.
 func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istioDir(t), "samples/addons/prometheus.yaml"))

@@ -47,7 +47,7 @@ var packageGroups = map[string][]string{
 // changes whenever the code above it does.
 var lineNumberRegexp = regexp.MustCompile(`\.go:\d+:`)
 
-// options holds the command-line flags.
+// commandFlags holds the command-line flags.
 type commandFlags struct {
 	seed                             uint64
 	sampleSize, parallelJobs         int

@@ -17,7 +17,7 @@ import (
 	"strings"
 )
 
-// A module is the Go module whose code is mutated.
+// A goModule is the Go module whose code is mutated.
 type goModule struct {
 	dir                string
 	packages           map[string]*listedPackage // by directory relative to dir
@@ -104,8 +104,8 @@ func writeOverlay(dir string, files map[string][]byte) (string, error) {
 	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
 }
 
-// killsMutation compiles the code with only the mutation f, runs go test with
-// args, and reports whether a test failed.
+// testsKillMutation compiles the code with only the mutation f, runs go test
+// with args, and reports whether a test failed.
 func (m *goModule) testsKillMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {

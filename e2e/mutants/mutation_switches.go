@@ -110,8 +110,8 @@ func (f mutation) switchWrapper(n int) nodeWrapper {
 	return nodeWrapper{node: f.node, before: "if !" + on + " { ", after: " }"}
 }
 
-// isStmtHeader reports whether a statement with the given parent is part of the
-// parent's header, like the init statement of an if or a for.
+// isInStmtHeader reports whether a statement with the given parent is part of
+// the parent's header, like the init statement of an if or a for.
 func isInStmtHeader(parent ast.Node) bool {
 	switch parent.(type) {
 	case *ast.BlockStmt, *ast.CaseClause, *ast.CommClause, *ast.LabeledStmt:
@@ -160,8 +160,9 @@ func (f *sourceFile) typeString(t types.Type) string {
 	})
 }
 
-// applyWrappers returns the source of f with wraps applied. Outer wrappers must
-// precede inner ones in wraps.
+// sourceWithNodeWrappers returns the source of f with the code of each given
+// wrapper inserted around its syntax node. Outer wrappers must precede inner
+// ones in the slice.
 func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
 	type edit struct {
 		at, length int
@@ -185,9 +186,9 @@ func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
 	return append(out, f.src[done:]...)
 }
 
-// withSwitches returns the package's files, by path, with mutations behind
-// switches, and the switch number of each mutation. A mutation gets no switch
-// if the result would not compile, as in the length of an array.
+// filesWithMutationSwitches returns the package's files, by path, with
+// mutations behind switches, and the switch number of each mutation. A mutation
+// gets no switch if the result would not compile, as in the length of an array.
 func (s *sourcePackage) filesWithMutationSwitches(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {

@@ -71,8 +71,8 @@ func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
 	return all
 }
 
-// stripFuncBodies returns a copy of tree in which only the function that
-// contains the position keep has a body.
+// stripFuncBodies returns a copy of the syntax tree in which only the function
+// that contains the given position has a body.
 func stripFuncBodies(tree *ast.File, keep token.Pos) *ast.File {
 	out := *tree
 	out.Decls = nil

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// A switchedSuite is a package's test binary, compiled with every mutation
+// A mutantTestBinary is a package's test binary, compiled with every mutation
 // behind a run-time switch. It runs only the short tests.
 type mutantTestBinary struct {
 	*sourcePackage
@@ -23,22 +23,22 @@ type mutantTestBinary struct {
 	switchByMutation map[mutation]int
 	tests            []*baselineTest // fastest first
 
-	// lastKiller maps each *sourceFile to the test that detected the most
-	// recent mutation in that file.
+	// lastKillingTestByFile maps each *sourceFile to the test that detected the
+	// most recent mutation in that file.
 	lastKillingTestByFile sync.Map
 }
 
-// A suiteTest is one test of a switchedSuite, with the results of running it
-// without a mutation.
+// A baselineTest is one test of a mutantTestBinary, with the results of running
+// it without a mutation.
 type baselineTest struct {
 	name                    string
 	duration                time.Duration
 	reachedMutationSwitches map[int]bool // by switch number
 }
 
-// newSuite compiles the tests of s into dir and determines which switches each
-// test reaches. It returns an error if a test fails without a mutation, because
-// that test would appear to detect every mutation.
+// buildMutantTestBinary compiles the tests of s into dir and determines which
+// switches each test reaches. It returns an error if a test fails without a
+// mutation, because that test would appear to detect every mutation.
 func (m *goModule) buildMutantTestBinary(
 	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
 ) (*mutantTestBinary, error) {
@@ -98,7 +98,7 @@ func (u *mutantTestBinary) runTests(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
-		"^("+strings.Join(names, "|")+")$") // binary built by newSuite
+		"^("+strings.Join(names, "|")+")$") // binary built by buildMutantTestBinary
 	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
 }

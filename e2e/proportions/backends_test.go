@@ -24,9 +24,9 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type jsonObject = map[string]any
 
 const (
-	// sampleCount is the number of requests per case and proxy. Six standard
-	// deviations are then at most 9 percentage points, and 4 for a fraction of
-	// 5%.
+	// requestsPerCase is the number of requests per case and proxy. Six
+	// standard deviations are then at most 9 percentage points, and 4 for a
+	// fraction of 5%.
 	requestsPerCase = 1200
 
 	// backendNames has one letter for each backend.
@@ -37,7 +37,7 @@ const (
 	unsampledTraceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"
 )
 
-// fractions maps each outcome of a request to its expected fraction.
+// fractionByOutcome maps each outcome of a request to its expected fraction.
 type fractionByOutcome map[string]float64
 
 // checkFractions fails the test if the observed counts do not fit the expected
@@ -61,8 +61,9 @@ func checkFractions(t *testing.T, proxy string, counts map[string]int, want frac
 	t.Logf("%s: %v", proxy, counts)
 }
 
-// tolerance returns six standard deviations of the fraction of n trials that
-// succeed with probability p. Three more trials cover the skew for a small p.
+// fractionTolerance returns six standard deviations of the fraction of n trials
+// that succeed with probability p. Three more trials cover the skew for a small
+// p.
 func fractionTolerance(p float64, n int) float64 {
 	return 6*math.Sqrt(p*(1-p)/float64(n)) + 3/float64(n)
 }

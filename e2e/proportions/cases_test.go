@@ -17,7 +17,8 @@ type testCase struct {
 	// headers holds header names and values to add to each request; see
 	// sendRequest.
 	headers []string
-	// classify returns the outcome of a response. The default is backendOf.
+	// classifyResponse returns the outcome of a response. The default is
+	// backendOf.
 	classifyResponse func(*http.Response) string
 	want             fractionByOutcome
 }

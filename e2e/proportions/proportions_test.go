@@ -203,16 +203,16 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 	}
 }
 
-// checkCount verifies that n is the given percentage of one case's requests,
-// within the tolerance.
+// checkPercentage verifies that n is the given percentage of one case's
+// requests, within the tolerance.
 func checkPercentage(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
 	checkFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
 		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
-// checkCountEventually is like checkCount but waits for events that can occur
-// after the response.
+// checkPercentageEventually is like checkPercentage but waits for events that
+// can occur after the response.
 func checkPercentageEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase

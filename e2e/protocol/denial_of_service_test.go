@@ -22,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A flood is an attack that repeats one step for as long as the proxy allows.
+// A floodAttack is an attack that repeats one step for as long as the proxy
+// allows.
 type floodAttack struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
@@ -206,9 +207,9 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-// runFlood sends the steps of flood a until the connection closes. It returns
-// the number of steps sent, the number of frames received, and the GOAWAY
-// frame, if any.
+// runFlood sends the steps of a flood attack on c until the connection closes.
+// It returns the number of steps sent, the number of frames received, and the
+// GOAWAY frame, if any.
 func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
 	t.Helper()
 	defer func() { _ = c.Close() }() // best-effort cleanup
@@ -255,14 +256,15 @@ func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, rece
 	return sent, received, goAway
 }
 
-// countingApp returns an [observedApp] that counts requests in reached.
+// requestCountingApp returns a [requestObservingApp] that increments the
+// counter onRequest for each request that it observes.
 func requestCountingApp(onRequest *atomic.Int64) func(net.Conn) {
 	return requestObservingApp(func(*http.Request) { onRequest.Add(1) })
 }
 
-// observedApp returns a pod application that responds immediately to
+// requestObservingApp returns a pod application that responds immediately to
 // /bystander, sends an endless body for /endless, and never responds to other
-// paths. It calls reached for every request except those for /bystander.
+// paths. It calls onRequest for every request except those for /bystander.
 func requestObservingApp(onRequest func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
@@ -285,7 +287,7 @@ func requestObservingApp(onRequest func(*http.Request)) func(net.Conn) {
 }
 
 // readUntilPingAck reads frames until a PING acknowledgment arrives, and calls
-// each for every earlier frame. A GOAWAY fails the test.
+// onFrame for every earlier frame. A GOAWAY fails the test.
 func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) {
 	t.Helper()
 	for {
@@ -303,9 +305,9 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) 
 	}
 }
 
-// startBystander starts a well-behaved client that sends sequential requests on
-// a separate HBONE connection. The returned function stops the client and fails
-// the test if any request failed.
+// startWellBehavedClient starts a well-behaved client that sends sequential
+// requests on a separate HBONE connection. The returned function stops the
+// client and fails the test if any request failed.
 func startWellBehavedClient(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 	t.Helper()
 	tunnel, err := n.openTunnel(n.dialHBONE())
@@ -442,7 +444,7 @@ func repeatHeader(name, value string, n int) (pairs []string) {
 	return pairs
 }
 
-// peakMemory returns the proxy's peak resident memory in bytes.
+// proxyPeakMemoryBytes returns the proxy's peak resident memory in bytes.
 func proxyPeakMemoryBytes(t *testing.T, n *testEnv) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))

@@ -14,13 +14,13 @@
 //   - Abuse: a flooding client is disconnected with the right GOAWAY after a
 //     bounded number of frames, and other clients are not affected.
 //   - Fairness: ten large streams, stalled or flowing, do not block other
-//     streams on the same connection (fairness_test.go).
+//     streams on the same connection (tunnel_fairness_test.go).
 //   - Session close: a TCP session or a WebSocket closes right after its last
 //     byte (session_close_test.go; -full runs 50 sessions of 100 MB). In these
 //     tests and the fairness tests, the client and the pod are as strict as
 //     ztunnel (package e2e/internal/hbonepeer).
 //   - Memory: a connection, an idle tunnel and a request use no more memory
-//     than docs/concepts/memory.md states (footprint_test.go). A process
+//     than docs/concepts/memory.md states (memory_footprint_test.go). A process
 //     limited to 64 MiB carries 9,900 tunnels, 24 large bodies, slow peers and
 //     a thousand incomplete requests concurrently (memory_limit_test.go).
 package protocol

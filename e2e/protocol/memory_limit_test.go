@@ -285,10 +285,10 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 	}
 }
 
-// startBystanders starts two clients on a separate connection that continuously
-// send small requests. One reuses a tunnel, and the other opens a new tunnel
-// for each request. The returned function stops them and returns the request
-// count and the highest latency.
+// startWellBehavedClients starts two clients on a separate connection that
+// continuously send small requests. One reuses a tunnel, and the other opens a
+// new tunnel for each request. The returned function stops them and returns the
+// request count and the highest latency.
 func (n *testEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
 	t.Helper()
 	h := n.dialHBONE()
@@ -432,7 +432,7 @@ func verifyLargePatternBody(r io.Reader) error {
 	return nil
 }
 
-// pageLength is the size in bytes of a typical response body.
+// typicalResponseBytes is the size in bytes of a typical response body.
 const typicalResponseBytes = 50_000
 
 // transferApp returns a pod application that serves small responses and large

@@ -137,10 +137,10 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 	}
 }
 
-// openManyTunnels opens size tunnels, 90 per connection, and runs do on each in
-// a new goroutine. If together is true, do starts on all tunnels after the last
-// one has opened; otherwise it starts as soon as each tunnel is open. Rejected
-// tunnels are not retried.
+// openManyTunnels opens count tunnels, 90 per connection, and calls useTunnel
+// for each in a new goroutine. If startTogether is true, all calls start after
+// the last tunnel has opened; otherwise each starts as soon as its tunnel is
+// open. Rejected tunnels are not retried.
 func (n *testEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.Conn)) error {
 	const perConn = 90
 	var mu sync.Mutex
@@ -176,9 +176,9 @@ func (n *testEnv) openManyTunnels(count int, startTogether bool, useTunnel func(
 	return err
 }
 
-// dialLeanConn opens an HBONE connection that uses little memory in the test
-// process. Its tunnels have a receive window of 16 KiB, whereas ztunnel uses 4
-// MiB.
+// dialLowMemoryConn opens an HBONE connection that uses little memory in the
+// test process. Its tunnels have a receive window of 16 KiB, whereas ztunnel
+// uses 4 MiB.
 func (n *testEnv) dialLowMemoryConn() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {
@@ -233,9 +233,9 @@ func sendUnansweredRequest(c message.Conn) {
 	_ = c.(interface{ Await() error }).Await()
 }
 
-// leanPod returns a function that starts a pod. To save memory, the pod serves
-// requests directly on its tunnels, without an HTTP server or a socket per
-// tunnel.
+// lowMemoryPod returns a function that starts a pod. To save memory, the pod
+// serves requests directly on its tunnels, without an HTTP server or a socket
+// per tunnel.
 func lowMemoryPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
@@ -262,7 +262,7 @@ func lowMemoryPod(t *testing.T) func(string, *tls.Config) {
 	}
 }
 
-// serveLeanTunnel serves the HTTP/1.1 requests that arrive on tunnel.
+// serveHTTP1OnTunnel serves the HTTP/1.1 requests that arrive on tunnel.
 func serveHTTP1OnTunnel(t *testing.T, tunnel message.Conn) {
 	defer tunnel.Reset(message.Cancel) // no effect after a graceful close
 	r := bufio.NewReaderSize(tunnel, 512)
@@ -294,7 +294,7 @@ func serveHTTP1OnTunnel(t *testing.T, tunnel message.Conn) {
 	}
 }
 
-// openStalledHandshakes opens size connections that send a TLS ClientHello and
+// openStalledHandshakes opens count connections that send a TLS ClientHello and
 // never read the server's reply.
 func (n *testEnv) openStalledHandshakes(count int) error {
 	hello, err := clientHello(n.clientTLS)
@@ -307,7 +307,7 @@ func (n *testEnv) openStalledHandshakes(count int) error {
 	})
 }
 
-// openSilentConns opens size connections that complete the TLS handshake and
+// openSilentConns opens count connections that complete the TLS handshake and
 // then send nothing.
 func (n *testEnv) openSilentConns(count int) error {
 	return n.openHBONEPortConns(count, func(c net.Conn) error {
@@ -315,8 +315,8 @@ func (n *testEnv) openSilentConns(count int) error {
 	})
 }
 
-// openConns opens size TCP connections to the HBONE port and calls first on
-// each. It does not reopen connections that the proxy closes.
+// openHBONEPortConns opens count TCP connections to the HBONE port and calls
+// onConnect for each. It does not reopen connections that the proxy closes.
 func (n *testEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
 	var mu sync.Mutex
 	var all []net.Conn

@@ -18,8 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// responseCases holds the raw responses that a pod sends to "GET @", or to
-// another method named by a line "< METHOD". The pod keeps its connection open
+// responseCases is the file of test cases for upstream response framing. Each
+// case holds the raw response that a pod sends to a GET request, or to another
+// method if the case has a line "< METHOD". The pod keeps its connection open
 // unless the case has a line ">.". After each case, another client sends a
 // different request and must receive its own response.
 var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40,

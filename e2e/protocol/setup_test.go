@@ -29,8 +29,9 @@ type testEnv struct {
 	proxy          proxyproc.Proxy
 }
 
-// startEnv starts a pod at network+".2" and a proxy at network+".3". The app
-// function serves the connections to the pod's port. The RBAC filters are
+// startEnv starts a pod and a proxy. The argument network is the first three
+// octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3. The
+// app function serves the connections to the pod's port. The RBAC filters are
 // removed, because the behavior under test precedes authorization.
 func startEnv(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *testEnv {
 	t.Helper()
@@ -137,8 +138,8 @@ func (n *testEnv) dialTLS() (*tls.Conn, error) {
 	return c.(*tls.Conn), nil
 }
 
-// startForwarder listens on 127.0.0.1, relays each accepted connection through
-// a new tunnel, and returns the listen address.
+// startTunnelForwarder listens on 127.0.0.1, relays each accepted connection
+// through a new tunnel, and returns the listen address.
 func (n *testEnv) startTunnelForwarder() netip.AddrPort {
 	n.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})

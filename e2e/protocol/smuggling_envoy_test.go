@@ -56,8 +56,8 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 // can overtake the response.
 const mayBeLostSuffix = " (may be lost)"
 
-// matchesColumn reports whether got matches the expected lines in column. Lines
-// that end in mayBeLostSuffix are optional.
+// matchesExpectedLines reports whether the result lines got match the expected
+// lines want. Expected lines that end in mayBeLostSuffix are optional.
 func matchesExpectedLines(got, want []string) bool {
 	for _, want := range want {
 		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
@@ -91,8 +91,8 @@ func istioEnvoy() proxyproc.ProxyKind {
 		}}
 }
 
-// countForwarded returns the number of result lines that describe a request
-// that reached the pod.
+// countForwardedRequests returns the number of result lines that describe a
+// request that reached the pod.
 func countForwardedRequests(lines []string) (n int) {
 	for _, l := range lines {
 		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {

@@ -38,8 +38,8 @@ type wireCase struct {
 // lines that begin with "ours: " or "envoy: ".
 type caseFile struct {
 	path string
-	// encode converts the ">" lines of a case into the bytes to send. The path
-	// argument is the unique path of the case, "/case-N/".
+	// encodeInput converts the ">" lines of a case into the bytes to send. The
+	// path argument is the unique path of the case, "/case-N/".
 	encodeInput func(t *testing.T, source, path string) []byte
 	// roundTrip sends b on c and returns the result lines for the responses.
 	roundTrip func(c *net.TCPConn, b []byte) []string
@@ -325,15 +325,15 @@ func (t *recordingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// consumed returns the number of bytes that have been read from in, which must
-// wrap t.
+// bytesConsumed returns the number of recorded bytes that the caller has
+// already read from the bufio.Reader buffered, which must wrap t.
 func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 	return len(t.recorded) - buffered.Buffered()
 }
 
-// ambiguities describes each received request that another server might parse
-// differently. It is not enough that net/http parsed a request: its bytes must
-// allow only one interpretation.
+// framingAmbiguities describes each received request that another server might
+// parse differently. It is not enough that net/http parsed a request: its bytes
+// must allow only one interpretation.
 func (r *recordingApp) framingAmbiguities() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

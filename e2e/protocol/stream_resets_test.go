@@ -66,9 +66,9 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 }
 
 // countPendingAcceptResets serves CONNECT requests on c like Rust's h2, which
-// reads all buffered frames before it accepts new streams. It counts the
-// streams in tunnels, and records in worst the highest number that were reset
-// before being accepted.
+// reads all buffered frames before it accepts new streams. It adds the number
+// of streams to tunnelCount, and stores in maxPendingResets the highest number
+// of streams that were reset before being accepted.
 func countPendingAcceptResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {

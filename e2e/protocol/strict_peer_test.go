@@ -117,8 +117,9 @@ func (n *testEnv) dialHBONE() *hbonepeer.Conn {
 	return c
 }
 
-// A clientTunnel adapts a strict client tunnel to [message.Conn], so that the
-// same helpers work on both strict and lean tunnels.
+// A clientTunnel adapts a tunnel of the hbonepeer test client to
+// [message.Conn], so that the same helpers work on it and on the tunnels from
+// openLowMemoryTunnel.
 type clientTunnel struct{ hbonepeer.Tunnel }
 
 func (t clientTunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }

@@ -188,8 +188,8 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 }
 
 // repeatUntilStalled calls sendRequests repeatedly until the background
-// transfers, whose bytes are counted in moved, have made no progress for 100
-// consecutive calls.
+// transfers, whose progress is counted in bytesMoved, have made no progress for
+// 100 consecutive calls.
 func repeatUntilStalled(bytesMoved *atomic.Int64, sendRequests func()) {
 	const own = 4 << 10 // bytes that sendRequests itself may move
 	for still := 0; still < 100; still++ {
@@ -201,8 +201,8 @@ func repeatUntilStalled(bytesMoved *atomic.Int64, sendRequests func()) {
 	}
 }
 
-// runWithTimeout runs do and calls reset to abort its tunnel if do takes longer
-// than a minute.
+// runWithTimeout runs operation. If that takes longer than a minute, it calls
+// reset to abort the operation's tunnel.
 func runWithTimeout(reset func(), operation func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 6*defaultTimeout)
 	defer cancel()

@@ -105,7 +105,8 @@ type testWaypoint struct {
 	goroutines     sync.WaitGroup
 }
 
-// Now implements [exchange.ChainResolver].
+// ForNewRequest implements [exchange.ChainResolver]. It returns the test
+// waypoint's only filter chain.
 func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.chain }
 
 // Current implements [exchange.ChainResolver].

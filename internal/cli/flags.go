@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// normalizeFlag maps the earlier spellings of --filename to the current one, so
-// that existing scripts keep working while the help shows a single name.
+// normalizeFilenameFlag maps the earlier spellings of --filename to the current
+// one, so that existing scripts keep working while the help shows a single
+// name.
 func normalizeFilenameFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if name == "file" || name == "files" {
 		return "filename"
@@ -49,7 +50,7 @@ func (f *clusterFlags) kubectlCommand() kubectl.Command {
 	return k
 }
 
-// addGroup adds commands to parent under a heading in its help.
+// addCommandGroup adds commands to parent under a heading in its help.
 func addCommandGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
 	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 	for _, c := range commands {

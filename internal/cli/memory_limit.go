@@ -26,13 +26,13 @@ type containerMemory struct {
 	// lastLimit is the container's most recent memory limit in bytes, or 0 if
 	// it has had no limit.
 	lastLimit uint64
-	// envLimit is the GOMEMLIMIT from the environment if that was below the
-	// container's limit, and 0 otherwise. It caps the garbage collector's
+	// envGoMemLimit is the GOMEMLIMIT from the environment if that was below
+	// the container's limit, and 0 otherwise. It caps the garbage collector's
 	// limit.
 	envGoMemLimit int64
 }
 
-// setInitialLimit sets the garbage collector's memory limit at startup. It
+// setInitialGCLimit sets the garbage collector's memory limit at startup. It
 // keeps a GOMEMLIMIT that is below the container's limit. It overrides a
 // GOMEMLIMIT equal to the container's limit, which Istio's default pod template
 // sets, because that would leave no memory for the kernel.
@@ -52,7 +52,7 @@ func (m *containerMemory) setInitialGCLimit() {
 }
 
 // gcLimit returns the garbage collector's memory limit for a container whose
-// limit is container bytes.
+// memory limit is containerBytes.
 func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
 	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcLimitFraction)
 	if m.envGoMemLimit > 0 {
@@ -61,8 +61,9 @@ func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
 	return limit
 }
 
-// watch polls the container's memory limit until ctx is canceled. Whenever the
-// limit changes, it calls set with the new limit for the garbage collector.
+// watchLimit polls the container's memory limit until ctx is canceled. Whenever
+// the limit changes, it calls setGCLimit with the new limit for the garbage
+// collector.
 func (m *containerMemory) watchLimit(ctx context.Context, setGCLimit func(limit int64)) {
 	t := time.NewTicker(memoryPollInterval)
 	defer t.Stop()

@@ -75,8 +75,9 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	return f.register(c)
 }
 
-// awaitStatus calls check once a second until the report passes with no rollout
-// in progress, or until limit has elapsed. It returns the last report.
+// awaitStatus calls the function check once a second until its report passes
+// with no rollout in progress, or until the duration limit has elapsed. It
+// returns the last report.
 func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check func() (*rollout.StatusReport, error),
 ) (*rollout.StatusReport, error) {
 	deadline, last := time.Now().Add(limit), ""

@@ -67,7 +67,7 @@ client is watching, so the first figures appear after one interval.
 	return c
 }
 
-// A sampler returns a waypoint's current cumulative traffic statistics.
+// A trafficSampler returns a waypoint's current cumulative traffic statistics.
 type trafficSampler func(context.Context) (*admin.TopSnapshot, error)
 
 // run prints the statistics of each interval until ctx is canceled.
@@ -105,8 +105,8 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 	}
 }
 
-// clearScreen is the ANSI escape sequence that moves the cursor to the top left
-// and clears the screen.
+// clearScreenSequence is the ANSI escape sequence that moves the cursor to the
+// top left and clears the screen.
 const clearScreenSequence = "\x1b[H\x1b[2J"
 
 func (o *topOptions) printWindow(out io.Writer, w *top.Window) error {
@@ -134,7 +134,8 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// adminSampler returns a sampler for a single admin port.
+// adminSampler returns a trafficSampler that reads the statistics from the
+// admin port whose URL is base.
 func adminSampler(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopSnapshot, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")

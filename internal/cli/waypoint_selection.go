@@ -19,15 +19,15 @@ import (
 // adminPort is the port of a waypoint's admin endpoints.
 const adminPort = replicas.AdminPort
 
-// observeHelp is the help text that explains how "waypoint top" and "waypoint
-// tap" select a waypoint.
+// waypointSelectionHelp is the help text that explains how "waypoint top" and
+// "waypoint tap" select a waypoint.
 const waypointSelectionHelp = `With -n or GATEWAY, the command uses kubectl to connect to all of the waypoint's
 pods, and follows them as they start and stop. GATEWAY defaults to the namespace's
 only waypoint, or to "waypoint". You need permission to list pods and to create
 pods/portforward. Otherwise, the command reads the single admin port at --admin.`
 
-// observeFlags holds the flags that select the waypoint for the top, tap and
-// dashboard commands.
+// waypointSelectionFlags holds the flags that select the waypoint for the top,
+// tap and dashboard commands.
 type waypointSelectionFlags struct {
 	namespace, adminAddr string
 	cluster              clusterFlags
@@ -60,8 +60,9 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 	return base, nil
 }
 
-// withReplicas connects to the replicas of the selected waypoint, calls use,
-// and disconnects. An interrupt or a closed output pipe is not an error.
+// withReplicas connects to the replicas of the selected waypoint, passes them
+// to the callback use, and then disconnects. An interrupt or a closed output
+// pipe is not an error.
 func (f *waypointSelectionFlags) withReplicas(
 	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
 ) error {

@@ -88,7 +88,7 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	}
 }
 
-// podsClientsFirst returns all pods of m, starting with those that back no
+// podsWithClientsFirst returns all pods of m, starting with those that back no
 // Service.
 func podsWithClientsFirst(m *manifests.Mesh) []*manifests.Pod {
 	serves := map[*manifests.Pod]bool{}

@@ -32,19 +32,19 @@ import (
 //go:embed default/*.yaml once/*.yaml shop/*.yaml
 var embeddedManifests embed.FS
 
-// Options configures [Run] and [Once].
+// Options configures [Run] and [RunScenarioOnce].
 type Options struct {
 	// Paths lists manifest files or directories. Their manifests are added to
 	// the embedded ones, unless they describe a complete mesh.
 	Paths []string
-	// Traffic replaces the embedded manifests with a small shop, and makes
-	// [Run] generate requests.
+	// GenerateTraffic replaces the embedded manifests with a small shop, and
+	// makes [Run] generate requests.
 	GenerateTraffic bool
 	// Backends maps a Service, as <name> or <name>.<namespace>, to the
 	// host:port of a user's server that replaces the demo's backend.
 	Backends map[string]string
-	// Listen is the address for test requests. The default is 127.0.0.1:8080,
-	// or a free port if that one is in use.
+	// ListenAddr is the address for test requests. The default is
+	// 127.0.0.1:8080, or a free port if that one is in use.
 	ListenAddr string
 	// AnyPort makes all listeners use free ports instead of the well-known
 	// ones.
@@ -61,8 +61,8 @@ type Options struct {
 	// Version is the version of this binary, which is passed to the waypoint's
 	// bootstrap.
 	Version string
-	// Admin returns the data sources for the admin endpoints, as in "waypoint
-	// proxy".
+	// AdminSources returns the data sources for the admin endpoints, as in
+	// "waypoint proxy".
 	AdminSources func(
 		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 	) admin.Sources

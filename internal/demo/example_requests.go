@@ -47,7 +47,8 @@ func (e *exampleRequest) curlCommand(baseURL string) string {
 	return strings.Join(append(words, query.ShellQuote(baseURL+e.Path)), " ")
 }
 
-// An exampleFinder searches for example requests to one port of a Service.
+// An exampleRequestFinder searches for example requests to one port of a
+// Service.
 type exampleRequestFinder struct {
 	mesh    *manifests.Mesh
 	service *manifests.Service

@@ -236,10 +236,10 @@ func meshHost(host string) string {
 	return host
 }
 
-// findDestination returns the Service and port that the string to names, among
-// the Services that use the waypoint. If to is empty, it uses the Service
-// chosen by defaultServiceName. If to has no port, it uses the Service's first
-// port.
+// findDestination returns the Service and port of a destination such as "cart"
+// or "cart:80", among the Services that use the waypoint. If the destination is
+// empty, it uses the Service chosen by defaultServiceName. If the destination
+// has no port, it uses the Service's first port.
 func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, error) {
 	name, port := to, uint16(0)
 	if to == "" {

@@ -75,8 +75,8 @@ func dropUnrelatedSubdirectories(own, defaults []manifests.File) ([]manifests.Fi
 	return own, nil, loadErr
 }
 
-// readPaths returns all manifests in paths. A file that several paths cover is
-// read once.
+// readManifestPaths returns all manifests in paths. A file that several paths
+// cover is read once.
 func readManifestPaths(paths []string) (all []manifests.File, err error) {
 	positions := map[string]int{}
 	for _, root := range paths {

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// ErrUnexpected is returned by [Once] if any response differs from the expected
-// one.
+// ErrUnexpectedResponse is returned by [RunScenarioOnce] if any response
+// differs from the expected one.
 var ErrUnexpectedResponse = errors.New("some responses were not as expected")
 
 // A probeResult is the outcome of one probe.
@@ -28,9 +28,9 @@ type probeResult struct {
 	mismatch            string // empty if the response is as expected
 }
 
-// Once starts the demo, runs the built-in scenario, prints a table of the
-// results, and stops the demo. It returns [ErrUnexpected] if any response
-// differs from the expected one.
+// RunScenarioOnce starts the demo, runs the built-in scenario, prints a table
+// of the results, and stops the demo. It returns [ErrUnexpectedResponse] if any
+// response differs from the expected one.
 func RunScenarioOnce(ctx context.Context, o Options) error {
 	return runScenario(ctx, o, scenario)
 }
@@ -185,8 +185,8 @@ func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[s
 	}
 }
 
-// check compares r with the probe's expectations and describes any difference
-// in r.mismatch.
+// compareWithExpected compares r with the probe's expectations and describes
+// any difference in r.mismatch.
 func (r *probeResult) compareWithExpected() {
 	switch {
 	case r.mismatch != "":

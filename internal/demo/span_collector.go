@@ -54,7 +54,8 @@ func (s *spanCollector) Export(
 	return &collectorv1.ExportTraceServiceResponse{}, nil
 }
 
-// received returns the number of spans received and the name of the last one.
+// receivedSpans returns the number of spans received and the name of the last
+// one.
 func (s *spanCollector) receivedSpans() (int, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

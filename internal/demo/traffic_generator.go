@@ -27,8 +27,9 @@ type generatedCall struct {
 	weight                        int
 }
 
-// trafficPlan returns the calls to generate: those of the shop, and a GET to
-// each HTTP Service in the user's manifests.
+// trafficPlan returns the calls that --traffic generates: those between the
+// Services of the built-in example shop, and a GET to each HTTP Service in the
+// user's manifests.
 func trafficPlan(m *manifests.Mesh) []generatedCall {
 	var plan []generatedCall
 	if m.Service("shop", "storefront") != nil {
@@ -93,8 +94,8 @@ func pickCall(plan []generatedCall) (picked generatedCall, ok bool) {
 	return picked, total > 0
 }
 
-// sendGenerated sends one request and discards the result, which the waypoint's
-// telemetry shows.
+// sendGeneratedCall sends one request and discards the result, which the
+// waypoint's telemetry shows.
 func (s *environment) sendGeneratedCall(ctx context.Context, mesh *manifests.Mesh, call generatedCall) {
 	client, err := findClientPod(mesh, call.client)
 	if err != nil {

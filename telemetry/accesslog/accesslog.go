@@ -39,7 +39,7 @@ type filteredSink struct {
 	sink   logSink
 }
 
-// A sink writes records to one destination. Its log method must not block or
+// A logSink writes records to one destination. Its log method must not block or
 // retain the record.
 type logSink interface {
 	log(r *telemetry.Record)
@@ -223,7 +223,8 @@ func (l *Logs) Log(r *telemetry.Record) {
 	}
 }
 
-// Wanted returns the optional record data that the loggers' formats require.
+// Wanted returns the optional telemetry record data that the loggers' formats
+// require.
 func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0

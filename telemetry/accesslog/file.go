@@ -280,9 +280,9 @@ func (f *File) closeOSFile() {
 	}
 }
 
-// reportLost passes the number of lines dropped since the last report to the
-// [Files.OnLost] callback. It is called after a flush, when the buffer has
-// space again.
+// reportDroppedLines passes the number of lines dropped since the last report
+// to the [Files.OnLost] callback. It is called after a flush, when the buffer
+// has space again.
 func (f *File) reportDroppedLines() {
 	f.mu.Lock()
 	lost := f.lostLines
@@ -297,8 +297,8 @@ func (f *File) reportDroppedLines() {
 // streams are used directly instead of being opened by path.
 func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == "/dev/stderr" }
 
-// flush replaces the file's buffer with spare and writes the old buffer's
-// contents. It returns the buffer to pass as spare in the next call.
+// flush writes the buffered lines to the file, and installs the slice spare as
+// the new buffer. It returns the old buffer, for use as spare in the next call.
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf

@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// checkExpr walks a parsed expression and returns the attributes in it that no
-// record can have. It returns an error for an unknown function, which the CEL
-// planner would detect only at run time, and for unsupported constructs.
+// checkExpr walks a parsed CEL expression and returns the attributes in it that
+// are never available for any request or connection. It returns an error for an
+// unknown function, which the CEL planner would detect only at run time, and
+// for unsupported constructs.
 func checkExpr(e ast.Expr) (unavailable []string, err error) {
 	c := exprChecker{}
 	c.walk(e, nil)
@@ -126,9 +127,9 @@ func isStandardType(name string) bool {
 	return false
 }
 
-// isFunction reports whether name is a function of the CEL standard library,
-// one of Envoy's regex functions, or an operator that the planner implements
-// itself.
+// isKnownFunction reports whether name is a function of the CEL standard
+// library, one of Envoy's regex functions, or an operator that the planner
+// implements itself.
 func isKnownFunction(name string) bool {
 	switch name {
 	case operators.LogicalAnd, operators.LogicalOr, operators.Conditional, operators.Equals, operators.NotEquals,

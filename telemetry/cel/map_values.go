@@ -76,7 +76,8 @@ func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
 	return types.NewErr("type conversion error from map to %s", t.TypeName())
 }
 
-// Envoy does not compare attribute maps either.
+// Equal implements ref.Val. As in Envoy, attribute maps do not support
+// comparison.
 func (m lazyMap) Equal(ref.Val) ref.Val { return types.False }
 func (m lazyMap) Type() ref.Type        { return types.MapType }
 func (m lazyMap) Value() any            { return m }

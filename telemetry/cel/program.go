@@ -16,10 +16,11 @@ type Program struct {
 	unavailableAttributes []string
 }
 
-// Unavailable returns the attributes in the expression that no record can have,
-// such as "request.hots" or "upstream.num_endpoints". A subexpression that
-// depends on one of them always fails. Callers should report these attributes
-// but not reject the expression, because Envoy accepts it.
+// Unavailable returns the attributes in the expression that are never available
+// for any request or connection, such as the misspelled "request.hots" or the
+// unsupported "upstream.num_endpoints". A subexpression that depends on one of
+// them always fails. Callers should report these attributes but not reject the
+// expression, because Envoy accepts it.
 func (p *Program) Unavailable() []string { return p.unavailableAttributes }
 
 // Bool reports whether the expression evaluates to true for r. It returns false

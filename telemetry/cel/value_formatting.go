@@ -87,8 +87,9 @@ func appendDuration(dst []byte, d time.Duration) []byte {
 
 // appendJSON appends v to dst. Numbers, bools, maps and lists are appended as
 // JSON. Any other value is appended as an unquoted, unescaped string, and the
-// result text is true. Bytes are encoded in base64. Durations and timestamps
-// use the protobuf JSON form, such as 1.500s and 2026-01-02T03:04:05.500Z.
+// second result is then true. Bytes are encoded in base64. Durations and
+// timestamps use the protobuf JSON form, such as 1.500s and
+// 2026-01-02T03:04:05.500Z.
 func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 	switch v := v.(type) {
 	case types.Bool, types.Int, types.Uint:

@@ -53,9 +53,9 @@ func (l *LossLogger) Add(n uint64, err error) {
 }
 
 // Tell logs the recorded losses if the last loss message is at least [Quiet]
-// old. accepted reports whether the collector has just accepted a batch. If so,
-// and no losses are pending, Tell logs that the collector has recovered from a
-// previously logged problem.
+// old. The argument accepted is true if the collector has just accepted a
+// batch. If so, and no losses are pending, Tell logs that the collector has
+// recovered from a previously logged problem.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostCount > 0 && time.Since(l.lastLossLog) >= Quiet:

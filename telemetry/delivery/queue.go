@@ -158,7 +158,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 
 // takePending removes and returns the pending items, and reports whether the
 // queue has been stopped. The items count against the buffer limit until
-// release is called.
+// releaseBufferSpace is called.
 func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -167,8 +167,8 @@ func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	return list, q.closed
 }
 
-// release frees the buffer space of the items in sent. It returns the number of
-// items dropped since the previous call.
+// releaseBufferSpace frees the buffer space of items whose delivery has ended.
+// It returns the number of items dropped since the previous call.
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

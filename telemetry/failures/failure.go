@@ -74,7 +74,8 @@ type Failure struct {
 	Has []string `json:"has,omitempty"`
 }
 
-// A Phase is a part of a request's duration that is not the endpoint's fault.
+// A Phase names the part of request processing in which a timed-out request
+// spent most of its time, for a delay that the endpoint did not cause.
 type Phase string
 
 // The values of [Failure.Phase].

@@ -45,8 +45,8 @@ func (f *Failure) explain() (reason, hint string) {
 		"Check the response code details in the access log."
 }
 
-// describePhase returns the reason and the hint for a request that timed out in
-// f.Phase.
+// explainTimeoutPhase returns the reason and the hint for a request that timed
+// out in f.Phase.
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {

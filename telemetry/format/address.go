@@ -30,11 +30,11 @@ func addressOperator(form addressForm, get func(*record) netip.AddrPort) operato
 }
 
 // maskedAddressBuilder returns the builder for an operator such as
-// %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. A numeric argument is a prefix
-// length, and the operator then prints a CIDR such as "10.1.0.0/16". Any other
-// argument is ignored, as in Envoy. An Envoy internal address, returned by
-// internal, is printed unchanged, or as an empty string if there is a prefix
-// length.
+// %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. A numeric operator argument is a
+// prefix length, and the operator then prints a CIDR such as "10.1.0.0/16". Any
+// other argument is ignored, as in Envoy. If the function internal returns an
+// Envoy internal address, that address is printed unchanged, or as an empty
+// string if there is a prefix length.
 func maskedAddressBuilder(
 	get func(*record) netip.AddrPort, internal func(*record) string,
 ) func(formatToken, Options) (operator, error) {

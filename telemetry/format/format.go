@@ -20,8 +20,9 @@ const (
 	kindRawJSON                  // valid JSON, such as a number or object
 )
 
-// An operator appends one value from r to dst. It returns the extended slice
-// and the kind of the value.
+// An operator implements one Envoy format operator, such as %RESPONSE_CODE%. It
+// appends its value for the telemetry record r to dst, and returns the extended
+// slice and the kind of the value.
 type operator func(dst []byte, r *telemetry.Record) ([]byte, valueKind)
 
 // Options configures the compilation of formats. The zero value is ready to
@@ -238,8 +239,8 @@ func constantOperator(s string) operator {
 	return func(dst []byte, _ *telemetry.Record) ([]byte, valueKind) { return append(dst, s...), kindString }
 }
 
-// A token is one element of a format string: either literal text, or a command
-// with its argument.
+// A formatToken is one element of a format string: either literal text, or a
+// command with its argument.
 type formatToken struct {
 	// text is the literal text, or the source of a command without the
 	// enclosing percent signs.

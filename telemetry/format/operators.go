@@ -51,9 +51,9 @@ func (v stringGetter) toCommand(max int) compiledCommand {
 	return b
 }
 
-// dualFormCommands holds the builders of the commands whose output in text
-// differs from their output as a whole JSON value. These builders apply the
-// :LENGTH limit themselves.
+// textAndJSONCommands holds the builders of the format commands that print
+// differently in a text format than as the entire value of a JSON key. These
+// builders apply the :LENGTH limit themselves.
 var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A timeStep appends one part of a formatted time to a byte slice.
+// A timeFormatStep appends one part of a formatted time to a byte slice.
 type timeFormatStep func([]byte, time.Time) []byte
 
 // layoutStep returns a step that formats the time with the Go layout l.
@@ -217,10 +217,10 @@ func parseExtendedConversion(s string) (timeFormatStep, int) {
 	return strftimeConversions[s[1]], 2
 }
 
-// applyFlag wraps step to apply a GNU C library strftime flag. '-' removes the
-// padding, '_' pads with spaces, '0' pads with zeros, and '^' converts to
-// uppercase. '#' swaps the case, which means lowercase for %p and %Z and
-// uppercase for other conversions.
+// applyStrftimeFlag wraps step to apply a GNU C library strftime flag. '-'
+// removes the padding, '_' pads with spaces, '0' pads with zeros, and '^'
+// converts to uppercase. '#' swaps the case, which means lowercase for %p and
+// %Z and uppercase for other conversions.
 func applyStrftimeFlag(flag, conversion byte, step timeFormatStep) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)

@@ -45,7 +45,7 @@ func peerChainOperator(get func(*x509.Certificate) string) operator {
 	})
 }
 
-// RFC 2253, as in Envoy.
+// certSubject returns the subject of c in RFC 2253 form, as Envoy prints it.
 func certSubject(c *x509.Certificate) string   { return c.Subject.String() }
 func certIssuer(c *x509.Certificate) string    { return c.Issuer.String() }
 func certSerial(c *x509.Certificate) string    { return telemetry.SerialText(c.SerialNumber) }

@@ -56,8 +56,8 @@ const (
 	overflowPolicyLabel = "other"
 )
 
-// NewDecisions returns an empty set of decision counters that reads the time
-// from now.
+// NewDecisions returns an empty set of authorization decision counters. The
+// function now supplies the current time.
 func NewDecisions(now func() time.Time) *Decisions {
 	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
 }
@@ -98,8 +98,8 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 	}
 }
 
-// sweep removes the series that have been unused for decisionRetention. The
-// caller must hold d.mu.
+// removeUnusedSeries removes the series that have been unused for
+// decisionRetention. The caller must hold d.mu.
 func (d *Decisions) removeUnusedSeries() {
 	now := d.now()
 	d.lastSweep = now

@@ -57,8 +57,8 @@ const defaultReportingInterval = 5 * time.Second
 // part of the series key.
 type statsConfig struct {
 	id string // canonical form, to find equal configs
-	// rules[i] holds the overrides for standard metric i, in configuration
-	// order.
+	// overrideRules[i] holds the overrides for standard metric i, in
+	// configuration order.
 	overrideRules [numMetrics][]overrideRule
 	// sameLabelsAs[i] is the first metric that has the same default labels and
 	// the same rules as metric i. Most metrics have no rules.
@@ -184,8 +184,9 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 	}
 }
 
-// compileRule compiles one MetricConfig and adds its CEL expressions to all. ok
-// is false if the rule must be skipped because its condition is invalid.
+// compileOverrideRule compiles one MetricConfig and adds its CEL expressions to
+// the given expression list. ok is false if the rule must be skipped because
+// its condition is invalid.
 func compileOverrideRule(
 	m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any),
 ) (r overrideRule, ok bool) {
@@ -249,22 +250,23 @@ func parseCELStringLiteral(expr string) (string, bool) {
 	return body, true
 }
 
-// applies reports whether r applies to a record for which the configuration's
-// expressions have the given values.
+// applies reports whether the rule's condition holds for a request or
+// connection. The argument values holds the results of the configuration's CEL
+// expressions for it.
 func (r *overrideRule) applies(values []string) bool {
 	return r.conditionIndex == noCondition ||
 		r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
 }
 
-// isDropped reports whether any of the rules drops the metric for a record with
-// the given expression values.
+// isMetricDropped reports whether any of the rules drops the metric for a
+// record with the given expression values.
 func isMetricDropped(rules []overrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r overrideRule) bool { return r.drop && r.applies(values) })
 }
 
-// relabel applies the rules of one metric to its default labels and returns the
-// rendered result. Rules are applied in order, so a later rule's change to a
-// label replaces an earlier one.
+// applyLabelOverrides applies the rules of one metric to its default labels and
+// returns the rendered result. Rules are applied in order, so a later rule's
+// change to a label replaces an earlier one.
 func applyLabelOverrides(rules []overrideRule, labels []labelPair, values []string) string {
 	if len(rules) == 0 {
 		return renderLabels(labels)

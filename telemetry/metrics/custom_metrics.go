@@ -110,8 +110,8 @@ type customSeries struct {
 	idleTimeout time.Duration
 }
 
-// observeCustom records r in the custom metrics that the chain's configuration
-// defines.
+// observeCustomMetrics records r in the custom metrics that the chain's
+// configuration defines.
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
 		id := customSeriesID{d.name, applyLabelOverrides(d.rules, nil, splitValues(d.expressions.evaluate(r)))}

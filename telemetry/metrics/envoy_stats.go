@@ -225,8 +225,9 @@ func sanitizePromName(s string) string {
 	}, s)
 }
 
-// sortedStats returns the stats, including those from sources, for whose name
-// keep returns true, sorted by name. If keep is nil, it returns all stats.
+// sortedStats returns the stats, including those computed by a [Source], sorted
+// by name. If the predicate keep is non-nil, only the stats whose names it
+// accepts are returned.
 func (s *Stats) sortedStats(keep func(name string) bool) []*envoyStat {
 	s.mu.RLock()
 	all := make([]*envoyStat, 0, len(s.byKey))
@@ -272,8 +273,8 @@ func (s *Stats) Lookup(name string) (value uint64, ok bool) {
 }
 
 // WriteText writes one "name: value" line per stat to w, sorted by name, which
-// is the response to GET /stats. If keep is non-nil, only the stats for whose
-// name it returns true are written.
+// is the response to GET /stats. If the predicate keep is non-nil, only the
+// stats whose names it accepts are written.
 func (s *Stats) WriteText(w io.Writer, keep func(name string) bool) error {
 	b := bufio.NewWriter(w)
 	e := promWriter{w: b}

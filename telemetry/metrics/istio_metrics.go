@@ -88,7 +88,7 @@ type seriesCacheShard struct {
 	_       [24]byte // keeps shards on separate cache lines
 }
 
-// A cacheEntry maps one seriesKey to its series within a shard.
+// A seriesCacheEntry maps one seriesKey to its series within a shard.
 type seriesCacheEntry struct {
 	key seriesKey
 	*series
@@ -316,9 +316,9 @@ func (k *seriesKey) shardIndex() uint64 {
 }
 
 // findOrCreateSeries returns the series for a key that is not cached, and
-// caches it. If only the pointers in k are new, it finds the existing series by
-// its labels. Otherwise it creates a series, or returns the overflow series if
-// the limit is reached.
+// caches it. If the key has new peer or service pointers but yields the labels
+// of an existing series, that series is returned. Otherwise it creates a
+// series, or returns the overflow series if the limit is reached.
 //
 // When there are more distinct keys than the cache can hold, many requests
 // reach this function, so finding an existing series needs only the read lock
@@ -486,8 +486,8 @@ func (m *Mesh) forEachShard(f func(*seriesCacheShard)) {
 	}
 }
 
-// keysPerSeries is the average number of cached keys allowed per series. With
-// the default MaxSeries this permits 100,000 keys, which use 30 MB.
+// cachedKeysPerSeries is the average number of cached keys allowed per series.
+// With the default MaxSeries this permits 100,000 keys, which use 30 MB.
 const cachedKeysPerSeries = 10
 
 // sweepIntervalWhenFull is the minimum interval between the sweeps that try to

@@ -192,7 +192,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	return counts, since
 }
 
-// stop disables counting and discards all counts.
+// stopCounting disables counting and discards all counts.
 func (t *Routes) stopCounting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -90,8 +90,8 @@ type metricCell struct {
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
 
-// touch records that s was used at the Unix time now. It writes only when the
-// second has changed, to avoid cache line contention between CPUs.
+// markUsed records that s was used at the Unix time now. It writes only when
+// the second has changed, to avoid cache line contention between CPUs.
 func (s *series) markUsed(now int64) {
 	if s.lastUsed.Load() < now {
 		s.lastUsed.Store(now)

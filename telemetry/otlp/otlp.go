@@ -81,8 +81,9 @@ func (c *Collector) export(ctx context.Context, method string, request, response
 	return transport.export(ctx, method, request, response)
 }
 
-// Logs makes one attempt to export the log records in request. See the package
-// documentation for the meaning of the error.
+// Logs makes one attempt to export the log records in request through
+// transport. The package documentation explains how the returned error
+// distinguishes retryable failures from rejected records.
 func Logs(ctx context.Context, transport Transport, request *logspb.ExportLogsServiceRequest) error {
 	response := &logspb.ExportLogsServiceResponse{}
 	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
@@ -92,8 +93,9 @@ func Logs(ctx context.Context, transport Transport, request *logspb.ExportLogsSe
 		response.GetPartialSuccess().GetErrorMessage())
 }
 
-// Traces makes one attempt to export the spans in request. See the package
-// documentation for the meaning of the error.
+// Traces makes one attempt to export the spans in request through transport.
+// The package documentation explains how the returned error distinguishes
+// retryable failures from rejected spans.
 func Traces(ctx context.Context, transport Transport, request *tracepb.ExportTraceServiceRequest) error {
 	response := &tracepb.ExportTraceServiceResponse{}
 	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {

@@ -125,8 +125,8 @@ func dialerTo(addr string) httpservice.Dialer {
 	return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }
 }
 
-// describeOutcome returns a short description of the delivery outcome that err
-// represents.
+// describeExportResult returns a short description of the export result that
+// err represents.
 func describeExportResult(err error) string {
 	var later *delivery.RetryableError
 	var rejected *delivery.Rejected

@@ -72,8 +72,8 @@ func lookupResourceDetector(
 	return nil
 }
 
-// detectEnvironment returns the resource attributes in the environment variable
-// OTEL_RESOURCE_ATTRIBUTES.
+// detectEnvAttributes returns the resource attributes in the environment
+// variable OTEL_RESOURCE_ATTRIBUTES.
 func detectEnvAttributes(_ *corev3.TypedExtensionConfig, o *Options) ([][2]string, error) {
 	if o.Format.Env == nil {
 		return nil, nil
@@ -82,18 +82,18 @@ func detectEnvAttributes(_ *corev3.TypedExtensionConfig, o *Options) ([][2]strin
 	return parseKeyValuePairs(list, ","), nil
 }
 
-// dynatraceFiles lists the metadata files that the Dynatrace agent or operator
-// provides. The first file contains the name of another file, which holds the
-// metadata.
+// dynatraceMetadataFiles lists the metadata files that the Dynatrace agent or
+// operator provides. The first file contains the name of another file, which
+// holds the metadata.
 var dynatraceMetadataFiles = [...]string{
 	"dt_metadata_e617c525669e072eebe3d0f08212e8f2.properties",
 	"/var/lib/dynatrace/enrichment/dt_metadata.properties",
 	"/var/lib/dynatrace/enrichment/dt_host_metadata.properties",
 }
 
-// detectDynatrace returns the resource attributes in dynatraceFiles. A missing
-// file is not an error, because the set of files depends on how Dynatrace was
-// installed.
+// detectDynatraceAttributes returns the resource attributes in
+// dynatraceMetadataFiles. A missing file is not an error, because the set of
+// files depends on how Dynatrace was installed.
 func detectDynatraceAttributes(_ *corev3.TypedExtensionConfig, o *Options) (found [][2]string, _ error) {
 	read := o.ReadFile
 	if read == nil {
@@ -111,7 +111,7 @@ func detectDynatraceAttributes(_ *corev3.TypedExtensionConfig, o *Options) (foun
 	return found, nil
 }
 
-// detectStatic returns the resource attributes that are listed in the
+// detectStaticAttributes returns the resource attributes that are listed in the
 // detector's configuration.
 func detectStaticAttributes(c *corev3.TypedExtensionConfig, _ *Options) (found [][2]string, _ error) {
 	m := &detectorsv3.StaticConfigResourceDetectorConfig{}

@@ -106,8 +106,8 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 
 func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 
-// toValidUTF8 replaces invalid UTF-8 in text, because protobuf rejects such
-// strings.
+// toValidUTF8 returns text with invalid UTF-8 sequences replaced, because
+// protobuf rejects strings that contain them.
 func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
 // toOTLPValue converts a tag's value to the type that the configuration

@@ -53,9 +53,9 @@ type spanContext struct {
 	traceState              string
 	hasOrphanTraceState     bool // tracestate without a valid traceparent
 	// rootTraceparent holds the IDs of a new root span as a pregenerated
-	// traceparent value; see ids.go. It is empty if the IDs are stored only as
-	// numbers. If it is set, the numeric IDs are filled in only when the span
-	// is sampled.
+	// traceparent value; see id_generation.go. It is empty if the IDs are
+	// stored only as numbers. If it is set, the numeric IDs are filled in only
+	// when the span is sampled.
 	rootTraceparent string
 }
 
@@ -106,8 +106,8 @@ func parseTraceID(s string) (high, low uint64, ok bool) {
 	return high, low, ok
 }
 
-// An incomingContext is the trace context extracted from a request's headers: a
-// parent span and a sampling decision. Either may be missing.
+// An incomingTraceContext is the trace context extracted from a request's
+// headers: a parent span and a sampling decision. Either may be missing.
 type incomingTraceContext struct {
 	parent              spanContext
 	hasParent           bool // whether parent is set

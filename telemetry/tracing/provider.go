@@ -89,21 +89,22 @@ func (p *Provider) Counts() Counts {
 	return Counts{p.spanCounts.Sent.Load(), p.spanCounts.Dropped.Load(), p.spanCounts.Failed.Load()}
 }
 
-// An exporter sends batches of spans to one collector. Its fields correspond to
-// Send, Close and Timeout in [delivery.QueueOptions].
+// A spanExporter sends batches of spans to one collector. Its fields correspond
+// to Send, Close and Timeout in [delivery.QueueOptions].
 type spanExporter struct {
 	send    func(ctx context.Context, batch []finishedSpan) error
 	close   func()
 	timeout time.Duration
 }
 
-// newSpanQueue returns the delivery queue for out, which holds at most size
-// spans.
+// newSpanQueue returns a queue that buffers at most size spans and sends them
+// in batches through the exporter out.
 //
-// A message is limited to 500 spans or 2 MiB. That is half the default limit of
-// a gRPC server, so one client's long headers cannot cause other clients' spans
-// to be rejected. Batches grow to that size while spans are waiting, because a
-// round trip to the collector takes tens of milliseconds on a busy proxy.
+// A batch is limited to 500 spans or 2 MiB. That is half the default message
+// limit of a gRPC server, so one client's long headers cannot cause other
+// clients' spans to be rejected. Batches grow to that size while spans are
+// waiting, because a round trip to the collector takes tens of milliseconds on
+// a busy proxy.
 func newSpanQueue(
 	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
 ) *delivery.Queue[finishedSpan] {

@@ -9,7 +9,7 @@ import (
 	samplersv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/tracers/opentelemetry/samplers/v3"
 )
 
-// defaultRootsPerMinute is the default root_spans_per_minute of Envoy's
+// defaultRootSpansPerMinute is the default root_spans_per_minute of Envoy's
 // Dynatrace sampler.
 const defaultRootSpansPerMinute = 1000
 
@@ -32,8 +32,9 @@ type rootSpanLimiter struct{ currentMinute, requestCount atomic.Int64 }
 
 // shouldSample reports whether a request should start a sampled trace. In each
 // minute, the first perMinute/2 requests are all sampled. Half of the next
-// perMinute/2 requests are sampled, then a quarter, and so on. The low bits of
-// random, which is taken from the trace ID, make the choice.
+// perMinute/2 requests are sampled, then a quarter, and so on. The argument
+// random is taken from the trace ID, and its low bits decide which requests are
+// sampled.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.currentMinute.Load(); last != minute && r.currentMinute.CompareAndSwap(last, minute) {

@@ -17,10 +17,10 @@ type spanTag struct {
 	valueType   tracingv3.CustomTag_ValueType
 }
 
-// buildTags returns the tags of the span for r. As in Envoy, custom tags
-// override standard tags with the same name, and the gRPC status tags override
-// both. failed reports whether an OpenTelemetry span should have the error
-// status.
+// buildTags returns the span tags for the request that the telemetry record r
+// describes. As in Envoy, custom tags override standard tags with the same
+// name, and the gRPC status tags override both. The result failed reports
+// whether an OpenTelemetry span should have the error status.
 func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	tags = make([]spanTag, 0, 24+len(t.customTags))
 	add := func(name, value string) { tags = append(tags, spanTag{name: name, value: value}) }

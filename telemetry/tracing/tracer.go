@@ -427,8 +427,8 @@ type finishedSpan struct {
 	events   []spanEvent
 }
 
-// size returns the total length in bytes of the span's name, trace state and
-// tags.
+// sizeBytes returns the total length in bytes of the span's name, trace state
+// and tags.
 func (f finishedSpan) sizeBytes() int {
 	n := len(f.name) + len(f.ctx.traceState)
 	for i := range f.tags {

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// localOnly wraps next to reject requests from other machines or on behalf of
-// other sites. It identifies the machine only by the socket address, because
-// the client controls headers such as X-Forwarded-For.
+// requireLocalClient returns a handler that rejects requests from other
+// machines or on behalf of other web sites, and passes all other requests to
+// the handler next. It identifies the machine only by the socket address,
+// because the client controls headers such as X-Forwarded-For.
 //
 // A browser on this machine, or behind a port-forward, is also local, and it
 // may display any site. Such a site can send requests under its own host name,
@@ -58,7 +59,8 @@ func isSameOrigin(r *http.Request) bool {
 	return err == nil && len(origins) == 1 && u.Host != "" && u.Host == r.Host
 }
 
-// postOnly wraps next to respond with 405 to all methods except POST.
+// requirePOST returns a handler that passes POST requests to the handler next,
+// and responds with 405 to all other methods.
 func requirePOST(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
@@ -70,9 +72,10 @@ func requirePOST(next http.Handler) http.Handler {
 	})
 }
 
-// rejectCrossOrigin wraps next to reject state-changing requests that a browser
-// sends for another site, such as a form that posts to a forwarded port. Other
-// clients send neither Sec-Fetch-Site nor Origin, and are allowed.
+// rejectCrossOrigin returns a handler that rejects state-changing requests that
+// a browser sends for another site, such as a form that posts to a forwarded
+// port. It passes all other requests to the handler next. Clients other than
+// browsers send neither Sec-Fetch-Site nor Origin, and are allowed.
 func rejectCrossOrigin(next http.Handler) http.Handler {
 	return http.NewCrossOriginProtection().Handler(next)
 }

@@ -48,14 +48,15 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	_ = b.Flush() // fails only if the client disconnected
 }
 
-// A dumpError is an error response of /config_dump.
+// A configDumpError is an error response of /config_dump.
 type configDumpError struct {
 	status  int
 	message string
 }
 
-// applyMask returns the sections that have every path of the field mask text,
-// trimmed to those paths.
+// applyFieldMask parses the argument text as a field mask. It returns the
+// config dump sections that have every path of the mask, trimmed to those
+// paths.
 func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message, *configDumpError) {
 	m := parseFieldMask(text)
 	var kept []proto.Message
@@ -74,9 +75,9 @@ func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message,
 	return kept, nil
 }
 
-// selectElements returns the elements of the named repeated field from the
-// first section that has it. If mask is not empty, each element is trimmed to
-// it.
+// selectRepeatedElements returns the elements of the named repeated field from
+// the first section that has it. If mask is not empty, each element is trimmed
+// to it.
 func selectRepeatedElements(sections []configDumpSection, field, mask string) ([]proto.Message, *configDumpError) {
 	has := func(sec configDumpSection) bool {
 		return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// routeSection builds the routes section of the config dump. Routes that are
+// buildRoutesDump builds the routes section of the config dump. Routes that are
 // inline in listeners are listed under static_route_configs, as in Envoy;
 // nearly all of a waypoint's routes are inline. There is one entry per HTTP
 // connection manager, so names can repeat.
@@ -39,8 +39,8 @@ func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 	return d
 }
 
-// inlineRoutes returns the inline route configurations of the listener l that
-// match names, in filter chain order.
+// inlineRoutes returns the route configurations that are inline in the listener
+// l, in filter chain order. It omits those whose names the filter rejects.
 func inlineRoutes(l *listenerv3.Listener, names resourceNameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {

@@ -16,19 +16,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// A nameFilter reports whether the resource with the given name should be
-// included in the config dump (name_regex).
+// A resourceNameFilter reports whether the resource with the given name should
+// be included in the config dump (name_regex).
 type resourceNameFilter func(name string) bool
 
-// A dumpSection is one section of the config dump. It is built on demand,
+// A configDumpSection is one section of the config dump. It is built on demand,
 // because the section for 10,000 clusters takes half a second.
 type configDumpSection struct {
 	descriptor protoreflect.MessageDescriptor
 	build      func() proto.Message
 }
 
-// dumpSections returns the sections of the config dump in Envoy's order. It
-// includes empty sections, because istioctl fails if one is missing. The
+// configDumpSections returns the sections of the config dump in Envoy's order.
+// It includes empty sections, because istioctl fails if one is missing. The
 // endpoints section is included only if includeEDS is true.
 func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) []configDumpSection {
 	of := func(kind proto.Message, build func(resourceNameFilter) proto.Message) configDumpSection {
@@ -52,7 +52,7 @@ func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) [
 	)
 }
 
-// bootstrapSection builds an Envoy bootstrap configuration that describes the
+// buildBootstrapDump builds an Envoy bootstrap configuration that describes the
 // proxy, which receives all resources through delta ADS.
 func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 	ads := &corev3.ConfigSource{
@@ -114,8 +114,8 @@ func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 	return d
 }
 
-// endpointSection builds the endpoints section of the config dump from the EDS
-// resources and the clusters' inline assignments.
+// buildEndpointsDump builds the endpoints section of the config dump from the
+// EDS resources and the clusters' inline assignments.
 func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterXDSEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
@@ -196,8 +196,8 @@ func acceptedVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	return e.Accepted.Version, redactResource(e.Accepted.Any())
 }
 
-// errorState describes the rejected update f for the config dump. It returns
-// nil if f is nil.
+// updateFailureState describes the rejected update f for the config dump. It
+// returns nil if f is nil.
 func updateFailureState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil

@@ -18,9 +18,9 @@ import (
 
 const typeURLPrefix = "type.googleapis.com/"
 
-// writeDump writes configs to w as the JSON of an envoy.admin.v3.ConfigDump. It
-// streams one element at a time, because the dump for 10,000 Services is
-// hundreds of megabytes.
+// writeConfigDump writes configs to w as the JSON of an
+// envoy.admin.v3.ConfigDump. It streams one element at a time, because the dump
+// for 10,000 Services is hundreds of megabytes.
 func writeConfigDump(w io.Writer, configs []proto.Message) error {
 	d := &configDumpWriter{w: w}
 	d.writeString("{\n \"configs\": ")
@@ -31,9 +31,9 @@ func writeConfigDump(w io.Writer, configs []proto.Message) error {
 	return d.err
 }
 
-// A dumpWriter streams a config dump as indented JSON, and keeps the first
-// error. In its methods, prefix is the indentation of the line on which the
-// value begins.
+// A configDumpWriter streams a config dump as indented JSON, and keeps the
+// first error. In its methods, prefix is the indentation of the line on which
+// the value begins.
 type configDumpWriter struct {
 	w   io.Writer
 	buf bytes.Buffer
@@ -88,13 +88,13 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	d.writeIndented(b, prefix)
 }
 
-// encodedLists holds the serialized elements of a message's repeated fields, by
-// field number.
+// encodedRepeatedFields holds the serialized elements of a message's repeated
+// fields, by field number.
 type encodedRepeatedFields map[protowire.Number][][]byte
 
-// writeLargeAny writes a while decoding only one list element of its message at
-// a time. rest must be an empty message of that type, and receives the other
-// fields.
+// writeLargeAny writes the Any a as JSON, and decodes only one list element of
+// its message at a time. The argument rest must be an empty message of the type
+// that the Any contains, and receives the message's other fields.
 func (d *configDumpWriter) writeLargeAny(a *anypb.Any, rest protoreflect.Message, prefix string) {
 	lists := encodedRepeatedFields{}
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Replicas provides the data of all pods of a waypoint to a [Dashboard]. Its
-// methods are called concurrently.
+// ReplicaSource provides the data of all pods of a waypoint to a [Dashboard].
+// Its methods are called concurrently.
 type ReplicaSource interface {
 	// Name returns the waypoint's name.
 	Name() string

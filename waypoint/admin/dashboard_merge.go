@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// gatherJSON decodes every replica's JSON response for path, in the order of
-// the pod names. If that fails, it writes an error response and returns false.
+// fetchReplicaJSON decodes every replica's JSON response for path, in the order
+// of the pod names. If that fails, it writes an error response and returns
+// false.
 func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
 	bodies, err := d.replicas.GetFromAll(r.Context(), path)
 	values := make([]T, len(bodies))
@@ -26,7 +27,8 @@ func fetchReplicaJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request
 	return values, err == nil
 }
 
-// union appends the elements of more that list does not contain.
+// appendMissing appends to list the elements of additions that list does not
+// already contain, and returns the result.
 func appendMissing[T any](list, additions []T) []T {
 	seen := map[string]bool{}
 	for _, v := range list {

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// twoReplicas responds to each path with the bodies of pods "a" and "b".
+// fakeReplicaPair is a fake waypoint with the two pods "a" and "b". It maps
+// each admin path to the response bodies of the two pods.
 type fakeReplicaPair map[string][2]string
 
 func (fakeReplicaPair) Name() string                     { return "<waypoint>" }

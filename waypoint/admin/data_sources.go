@@ -40,11 +40,11 @@ type Proxy interface {
 	Problems() *problems.List
 	FailureLog() *diagnosis.Log
 	Tap() *tap.Tap
-	// History returns the recent traffic of each Service.
+	// TrafficHistory returns the recent traffic of each Service.
 	TrafficHistory() *history.Recorder
-	// Workloads returns the number of workloads known through WDS.
+	// WorkloadCount returns the number of workloads known through WDS.
 	WorkloadCount() int
-	// Connections returns the total and the currently open number of
+	// ConnectionCounts returns the total and the currently open number of
 	// connections on the HBONE port.
 	ConnectionCounts() (accepted uint64, active int64)
 

@@ -19,8 +19,8 @@ type adminEndpoint struct {
 	handler      http.HandlerFunc
 }
 
-// endpoints returns the endpoints of the admin port, sorted by path. /help and
-// / are generated from this list.
+// adminEndpoints returns the endpoints of the admin port, sorted by path. /help
+// and / are generated from this list.
 func (s *Server) adminEndpoints() []adminEndpoint {
 	// Envoy's profilers write to a file, which is impossible on a read-only
 	// root file system.

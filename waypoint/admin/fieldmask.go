@@ -14,7 +14,7 @@ import (
 // field.
 type fieldMask map[protoreflect.Name]fieldMask
 
-// parseMask parses comma-separated field paths, such as "a.b,c".
+// parseFieldMask parses comma-separated field paths, such as "a.b,c".
 func parseFieldMask(text string) fieldMask {
 	all := &fieldmaskpb.FieldMask{}
 	for path := range strings.SplitSeq(text, ",") {
@@ -51,7 +51,7 @@ func (m fieldMask) isValidFor(d protoreflect.MessageDescriptor) bool {
 	return true
 }
 
-// trim clears the fields of msg that m does not select.
+// trimMessage clears the fields of msg that m does not select.
 func (m fieldMask) trimMessage(msg protoreflect.Message) {
 	msg.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		inner, named := m[fd.Name()]
@@ -65,8 +65,8 @@ func (m fieldMask) trimMessage(msg protoreflect.Message) {
 	})
 }
 
-// trimResource is like trim for an element of a config dump section, where a
-// path may continue into the resource's Any. An example is
+// trimResource clears the fields of msg, an element of a config dump section,
+// that m does not select. A path may continue into the resource's Any, as in
 // resource=dynamic_active_clusters&mask=cluster.name. It returns false if m is
 // not valid for msg.
 func (m fieldMask) trimResource(msg protoreflect.Message) bool {

@@ -14,8 +14,8 @@ func (s *Server) serveMemory(w http.ResponseWriter, _ *http.Request) {
 	writeProtoJSON(w, readMemoryUsage())
 }
 
-// readMemory returns the memory usage in bytes. It uses runtime/metrics, which
-// does not stop the world.
+// readMemoryUsage returns the memory usage in bytes. It uses runtime/metrics,
+// which does not stop the world.
 func readMemoryUsage() *adminv3.Memory {
 	v := readRuntimeMetrics(
 		"/memory/classes/heap/objects:bytes",  // live and not yet collected objects
@@ -41,7 +41,7 @@ func readRuntimeMetrics(names ...string) []metrics.Sample {
 	return samples
 }
 
-// serveContention serves /contention. It reports the time spent waiting for
+// serveLockContention serves /contention. It reports the time spent waiting for
 // locks, whereas Envoy reports CPU cycles.
 func (s *Server) serveLockContention(w http.ResponseWriter, _ *http.Request) {
 	v := readRuntimeMetrics("/sync/mutex/wait/total:seconds")

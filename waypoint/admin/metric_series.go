@@ -6,9 +6,10 @@ import (
 	"text/tabwriter"
 )
 
-// serveSeries serves /series, as text or with ?format=json as JSON. It reports
-// the number of label sets in Istio's metrics, how many exceeded the limit, and
-// the labels with many values. Envoy has neither this endpoint nor a limit.
+// serveMetricSeries serves /series, as text or with ?format=json as JSON. It
+// reports the number of label sets in Istio's metrics, how many exceeded the
+// limit, and the labels with many values. Envoy has neither this endpoint nor a
+// limit.
 func (s *Server) serveMetricSeries(w http.ResponseWriter, r *http.Request) {
 	c := s.sources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {

@@ -25,8 +25,8 @@ func (s *Server) quitHandler(logMessage string) http.HandlerFunc {
 }
 
 // healthcheckHandler returns a handler that makes /ready and /server_info
-// report DRAINING, or undoes that if passes is true. As with Istio's agent, the
-// pod's readiness on port 15021 is not affected.
+// report DRAINING if healthy is false, and undoes that if healthy is true. As
+// with Istio's agent, the pod's readiness on port 15021 is not affected.
 func (s *Server) healthcheckHandler(healthy bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		s.healthcheckFailed.Store(!healthy)

@@ -34,14 +34,14 @@ type Server struct {
 	loggerLevels *loggerLevels
 	// optionalStats selects the statistics that are exported only on request.
 	optionalStats statsMatcher
-	// unhealthy is set by POST /healthcheck/fail.
+	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
-	// lastProbeLog is the last message logged about a readiness probe.
+	// lastProbeMessage is the last message logged about a readiness probe.
 	// startupDuration is the time that the proxy took to become ready, or nil
 	// until then.
 	lastProbeMessage atomic.Value
 	startupDuration  atomic.Pointer[time.Duration]
-	// firstProbe runs at the kubelet's first successful probe.
+	// firstProbeOnce runs at the kubelet's first successful probe.
 	firstProbeOnce sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// state returns the proxy's state as an Envoy server state. LIVE means that the
-// readiness probe succeeds.
+// envoyServerState returns the proxy's state as an Envoy server state. LIVE
+// means that the readiness probe succeeds.
 func (s *Server) envoyServerState() adminv3.ServerInfo_State {
 	switch {
 	case s.sources.Draining(), s.healthcheckFailed.Load():

@@ -16,9 +16,9 @@ import (
 // part of the public interface.
 type serviceStatus struct {
 	Host string `json:"host"`
-	// Endpoints is the number of the Service's endpoints, and Healthy is the
-	// number that receive requests. An endpoint is counted once for each port
-	// that it serves.
+	// EndpointCount is the number of the Service's endpoints, and Healthy is
+	// the number that receive requests. An endpoint is counted once for each
+	// port that it serves.
 	EndpointCount        int `json:"endpoints"`
 	HealthyEndpointCount int `json:"healthy"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.

@@ -48,7 +48,8 @@ func (s *Server) registerStats() {
 		return boolToUint64(s.startupDuration.Load() != nil)
 	})
 
-	gauge("server.state", func() uint64 { return uint64(s.envoyServerState()) }) // a non-negative enum
+	// A non-negative enum.
+	gauge("server.state", func() uint64 { return uint64(s.envoyServerState()) })
 	gauge("server.live", func() uint64 { return boolToUint64(s.envoyServerState() == adminv3.ServerInfo_LIVE) })
 	gauge("server.uptime", func() uint64 {
 		return clampToUint64(int64(time.Since(s.sources.StartTime()) / time.Second))
@@ -78,7 +79,7 @@ func (s *Server) registerStats() {
 
 func boolToUint64(b bool) uint64 { return uint64(promfunc.BoolValue(b)) }
 
-// versionNumber returns Envoy's server.version statistic: the first six
+// serverVersionStat returns Envoy's server.version statistic: the first six
 // hexadecimal digits of revision as a number. It returns 0 if they are not
 // hexadecimal.
 func serverVersionStat(revision string) uint64 {
@@ -86,8 +87,8 @@ func serverVersionStat(revision string) uint64 {
 	return n
 }
 
-// daysToExpiry returns the number of whole days until the first leaf or root
-// certificate expires.
+// daysToCertExpiry returns the number of whole days until the first leaf or
+// root certificate expires.
 func (s *Server) daysToCertExpiry() uint64 {
 	first := time.Duration(-1)
 	for _, sec := range s.sources.Secrets().Secrets() {

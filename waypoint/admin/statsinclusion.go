@@ -45,8 +45,9 @@ func (list statsMatcher) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p statsPattern) bool { return p.matches(name) })
 }
 
-// reportUnmatched returns a report for each pattern that matches no statistic.
-// It considers the statistics in stats and the optional ones in candidates.
+// reportUnmatchedPatterns returns a report for each pattern that matches no
+// statistic. It considers the statistics in stats and the optional ones in
+// candidates.
 func (list statsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {

@@ -29,9 +29,10 @@ func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 // A supportReport is the response of /census. Its JSON names are part of the
 // public interface.
 type supportReport struct {
-	Counts      map[string]int              `json:"counts"` // number of fields set, by class
-	Fields      []config.UnsupportedField   `json:"fields"`
-	LastGood    []config.FailClosedResource `json:"behind"` // parts that use their last good version
+	Counts map[string]int            `json:"counts"` // number of fields set, by class
+	Fields []config.UnsupportedField `json:"fields"`
+	// Parts that use their last good version.
+	LastGood    []config.FailClosedResource `json:"behind"`
 	FailedParts []config.FailClosedResource `json:"refusals"`
 	Notes       []config.Note               `json:"notes"`
 	Settings    []bootstrap.SettingReport   `json:"settings"`

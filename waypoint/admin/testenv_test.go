@@ -74,7 +74,8 @@ type testEnv struct {
 
 const nodeID = "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"
 
-// badListener is the name of a listener that the test environment rejects.
+// rejectedListenerName is the name of a listener that the test environment
+// rejects.
 const rejectedListenerName = "bad"
 
 // newTestEnv starts a control plane that serves the sample resources and extra,
@@ -89,7 +90,8 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, f := range []string{"cds", "eds", "lds"} {
 		w.loadSample("testdata/" + f + ".json")
 	}
-	for _, m := range w.sentResources[xdsclient.TypeCluster] { // istiod responds for every requested name
+	// istiod responds for every requested name.
+	for _, m := range w.sentResources[xdsclient.TypeCluster] {
 		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" &&
 			w.sentResources[xdsclient.TypeEndpoint][name] == nil {
 			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})

@@ -16,7 +16,7 @@ import (
 type TopSnapshot struct {
 	// Node is the xDS node ID, which contains the pod's name and namespace.
 	Node string `json:"node"`
-	// At is the time of the snapshot. Since is when route counting began.
+	// TakenAt is the time of the snapshot. Since is when route counting began.
 	// Policies and failures are counted from startup.
 	TakenAt       time.Time             `json:"at"`
 	CountingSince time.Time             `json:"since"`
@@ -31,12 +31,12 @@ type TopSnapshot struct {
 	// Failures counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	Failures []diagnosis.FailureCount `json:"failures"`
-	// Causes maps each cause in Failures to a short description.
+	// CauseDescriptions maps each cause in Failures to a short description.
 	CauseDescriptions map[failures.Cause]string `json:"causes"`
 	// Problems lists the ongoing problems of the waypoint itself, oldest first.
 	Problems []problems.Problem `json:"problems"`
-	// State is the state that /ready reports. NotReadyReason explains why the
-	// waypoint is not ready.
+	// ServerState is the state that /ready reports. NotReadyReason explains why
+	// the waypoint is not ready.
 	ServerState    string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`

@@ -12,8 +12,8 @@ import (
 // Services at a time.
 const maxHistoryHosts = 100
 
-// historyHosts returns the request's host parameters. If there are too many, it
-// writes an error response and returns false.
+// parseHistoryHosts returns the request's host parameters. If there are too
+// many, it writes an error response and returns false.
 func parseHistoryHosts(w http.ResponseWriter, r *http.Request) ([]string, bool) {
 	hosts := r.URL.Query()["host"]
 	if len(hosts) > maxHistoryHosts {

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// A fallbackResolver resolves Any types for protojson, which would otherwise
-// fail on an unknown type. A type that is not linked in resolves to a
+// A fallbackTypeResolver resolves Any types for protojson, which would
+// otherwise fail on an unknown type. A type that is not linked in resolves to a
 // placeholder that accepts any bytes and is shown as
 //
 //	{"@type": "type.googleapis.com/...", "undecoded_bytes": 17, "undecoded_sha256": "9f86d0..."}
@@ -32,8 +32,9 @@ type fallbackTypeResolver struct {
 	decodePrefixes []string
 }
 
-// decodeLevels lists the decodePrefixes to try in order: all types, then
-// resources without their extensions, then only the admin API's own messages.
+// decodePrefixFallbacks lists the decodePrefixes to try in order: all types,
+// then resources without their extensions, then only the admin API's own
+// messages.
 var decodePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {

@@ -16,7 +16,7 @@ const jsonIndent = " "
 
 // marshalProtoJSON returns the JSON of m with the original proto field names,
 // which Kiali expects. An Any of unknown type is summarized; see
-// [fallbackResolver]. If an Any of a known type fails to decode,
+// [fallbackTypeResolver]. If an Any of a known type fails to decode,
 // marshalProtoJSON retries while decoding fewer types, so that one malformed
 // extension cannot break the dump.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {

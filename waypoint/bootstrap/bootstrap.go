@@ -31,8 +31,8 @@ type Options struct {
 	// Version is the gowaypoint version as major.minor.patch. It is reported as
 	// the xDS node's build version.
 	Version string
-	// Interfaces returns the addresses of the network interfaces. If it is nil,
-	// net.InterfaceAddrs is used.
+	// InterfaceAddrs returns the addresses of the network interfaces. If it is
+	// nil, net.InterfaceAddrs is used.
 	InterfaceAddrs func() ([]net.Addr, error)
 }
 
@@ -67,7 +67,7 @@ type Bootstrap struct {
 	// taken from --concurrency, ProxyConfig or ISTIO_CPU_LIMIT. The last keeps
 	// a pod with two CPUs on a large machine from being throttled.
 	Concurrency int
-	// LogReasons is the value for waypoint.Config.LogDenialReasons
+	// LogDenialReasons is the value for waypoint.Config.LogDenialReasons
 	// (GOWAYPOINT_ACCESS_LOG_REASON). Like all GOWAYPOINT_ settings, it can be
 	// set in the environment or in ProxyConfig.proxyMetadata.
 	LogDenialReasons bool
@@ -104,8 +104,8 @@ type Bootstrap struct {
 	DynamicDNSAllowedRanges []netip.Prefix
 	NodeIP                  netip.Addr
 
-	// Reports lists the settings that are set but not supported, sorted by
-	// name.
+	// UnsupportedSettings lists the settings that are set but not supported,
+	// sorted by name.
 	UnsupportedSettings []SettingReport
 }
 
@@ -320,9 +320,10 @@ func validateProxyConfig(pc *meshv1.ProxyConfig) error {
 	return nil
 }
 
-// instanceIPs returns the pod's addresses without duplicates. The list starts
-// with first, the value of INSTANCE_IP, and continues with the interface
-// addresses that are neither loopback nor link-local.
+// instanceIPs returns the pod's IP addresses without duplicates. The list
+// starts with the argument first, which is the value of INSTANCE_IP. It
+// continues with the interface addresses that are neither loopback nor
+// link-local.
 func instanceIPs(first string, interfaces func() ([]net.Addr, error)) ([]netip.Addr, error) {
 	var out []netip.Addr
 	if first != "" {

@@ -14,8 +14,8 @@
 //     annotations
 //  6. the command line
 //
-// No setting is ignored silently. [Bootstrap.Reports] lists each setting that
-// has no effect or behaves differently than with Envoy. A setting is an error
-// if ignoring it would give the workload a different identity or policy than
-// the operator intended.
+// No setting is ignored silently. [Bootstrap.UnsupportedSettings] lists each
+// setting that has no effect or behaves differently than with Envoy. A setting
+// is an error if ignoring it would give the workload a different identity or
+// policy than the operator intended.
 package bootstrap

@@ -61,8 +61,8 @@ func (e envReader) getPort(name string, def int) int {
 	})
 }
 
-// withPrefix returns the variables whose names begin with prefix, keyed by the
-// rest of the name.
+// varsWithPrefix returns the variables whose names begin with prefix, keyed by
+// the rest of the name.
 func (e envReader) varsWithPrefix(prefix string) map[string]string {
 	out := map[string]string{}
 	for k, v := range e.vars {
@@ -73,9 +73,9 @@ func (e envReader) varsWithPrefix(prefix string) map[string]string {
 	return out
 }
 
-// unsupportedEnvVars lists the variables that Istio's agent reads and
-// gowaypoint does not. A variable is reported if it is set to a non-empty value
-// other than harmless.
+// unsupportedEnvVars lists the environment variables that Istio's agent reads
+// and gowaypoint does not. A variable is reported as unsupported if its value
+// is neither empty nor equal to the entry's harmless field.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

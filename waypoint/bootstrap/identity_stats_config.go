@@ -19,8 +19,8 @@ const projectedTokenPath = "var/run/secrets/tokens/istio-token"
 // mountedRootCertPath is where users mount the root certificate of a custom CA.
 const mountedRootCertPath = "etc/certs/root-cert.pem"
 
-// buildIdentity sets b.Discovery and b.Identity, which share the token, cluster
-// ID and server name.
+// buildIdentityAndDiscovery sets b.Discovery and b.Identity, which share the
+// token, cluster ID and server name.
 func (b *Bootstrap) buildIdentityAndDiscovery(env envReader) error {
 	pc := b.ProxyConfig
 	// Use an absolute path, so that a relative root directory cannot be applied

@@ -235,8 +235,8 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 	return 0
 }
 
-// reportProxyConfig reports the unsupported fields of pc that are set to a
-// non-default value.
+// reportUnsupportedProxyConfig reports the unsupported fields of pc that are
+// set to a non-default value.
 func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
 	if _, has := pc.GetRuntimeValues()[maxConnectionsRuntimeKey]; has {
 		pc = proto.CloneOf(pc)

@@ -52,9 +52,9 @@ var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
 	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " +
 	EnvAllowNoGatewayName + "=true to start anyway")
 
-// checkLabels returns [ErrNoGatewayName] if the Gateway name label is required
-// and missing. It also reports label values that change the configuration that
-// istiod generates.
+// checkPodLabels returns [ErrNoGatewayName] if the Gateway name label is
+// required and missing. It also reports label values that change the
+// configuration that istiod generates.
 func checkPodLabels(labels map[string]string, env envReader) error {
 	if labels[gatewayNameLabel] == "" {
 		if !env.getBool(EnvAllowNoGatewayName, false) {

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// ErrOverflow is returned when a circuit breaker rejects a request, which
-// results in a 503 with the response flag UO. The overflow has already been
-// counted in [Stats].
+// ErrCircuitBreakerOverflow is returned when a circuit breaker rejects a
+// request, which results in a 503 with the response flag UO. The overflow has
+// already been counted in [Stats].
 var ErrCircuitBreakerOverflow = errors.New("circuit breaker overflow")
 
-// unlimited is the value that istiod sends for a circuit breaker without a
+// noBreakerLimit is the value that istiod sends for a circuit breaker without a
 // limit.
 const noBreakerLimit = math.MaxUint32
 
-// tryIncrement increments active unless the result would exceed limit, and
-// reports whether it did.
+// incrementWithinLimit increments the counter active unless the result would
+// exceed limit, and reports whether it did.
 func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
 	if active.Add(1) > int64(limit) && limit != noBreakerLimit {
 		active.Add(-1)
@@ -111,8 +111,8 @@ func (h *Host) reserveConnection() bool {
 	return true
 }
 
-// A pendingQueue holds a cluster's requests that are waiting for a connection,
-// in arrival order.
+// A pendingRequestQueue holds a cluster's requests that are waiting for a
+// connection, in arrival order.
 type pendingRequestQueue struct {
 	mu      sync.Mutex
 	waiters []*pendingRequest
@@ -128,10 +128,11 @@ type pendingRequest struct {
 // an HTTP/2 stream that ends shortly after its lease is released.
 const pendingPollInterval = 100 * time.Millisecond
 
-// waitForConnection queues a request for h after its first attempt hit
-// max_connections. It calls try whenever capacity may have become free, until
-// try returns something other than errConnLimit. It returns ErrOverflow if
-// max_pending_requests are already waiting.
+// waitForConnection queues a request for the host h after its first attempt hit
+// max_connections. It calls the function try whenever capacity may have become
+// free, until that function returns something other than errConnLimit. It
+// returns [ErrCircuitBreakerOverflow] if max_pending_requests are already
+// waiting.
 func (c *Cluster) waitForConnection(
 	ctx context.Context, h *Host, try func() (StreamLease, error),
 ) (StreamLease, error) {
@@ -178,9 +179,9 @@ func (c *Cluster) waitForConnection(
 	}
 }
 
-// wakePending wakes one pending request because capacity has become free at h.
-// If no request is pending, it costs only an atomic load. No wakeup is lost,
-// because a waiter increments PendingActive before it retries.
+// wakePendingRequest wakes one pending request because capacity has become free
+// at h. If no request is pending, it costs only an atomic load. No wakeup is
+// lost, because a waiter increments PendingActive before it retries.
 func (c *Cluster) wakePendingRequest(h *Host) {
 	if c.Stats.PendingActive.Load() > 0 {
 		c.pendingRequests.wakeOne(h)

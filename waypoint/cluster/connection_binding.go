@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A Binding ties an upstream connection to a server name or a client, in
+// A ConnBinding ties an upstream connection to a server name or a client, in
 // addition to its endpoint. A request may use only a connection with an equal
-// Binding. For most clusters the Binding is nil, and all requests share
+// ConnBinding. For most clusters the ConnBinding is nil, and all requests share
 // connections.
 type ConnBinding struct {
 	// ServerName is the host name that the client requested, in lowercase and
@@ -22,16 +22,16 @@ type ConnBinding struct {
 	// SendSNI specifies that ServerName is sent as the TLS server name.
 	// VerifyName specifies that the server's certificate must match ServerName.
 	SendSNI, VerifyName bool
-	// Client and Local are the remote and local addresses of the downstream
-	// connection, which are sent in a PROXY protocol header.
+	// ClientAddr and LocalAddr are the remote and local addresses of the
+	// downstream connection, which are sent in a PROXY protocol header.
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// BindRequest returns the Binding for the HTTP request q, or nil if the cluster
-// does not use bindings. The server name is the value of the header named by
-// override_auto_sni_header if present, and otherwise the request's authority
-// after route rewrites. client and local are the addresses of the downstream
-// connection.
+// BindingForRequest returns the [ConnBinding] for the HTTP request q, or nil if
+// all requests to the cluster share connections. The server name is the value
+// of the header named by override_auto_sni_header if present, and otherwise the
+// request's authority after route rewrites. client and local are the addresses
+// of the downstream connection.
 func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPort) *ConnBinding {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -46,10 +46,11 @@ func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPor
 	return newBinding(cfg, authority, client, local)
 }
 
-// BindSession returns the Binding for a TCP session, or nil if the cluster does
-// not use bindings. A session has no authority, so the service's host name is
-// used as the server name. Envoy neither sends nor verifies a name in this
-// case, so with the system roots it accepts any valid certificate.
+// BindingForSession returns the [ConnBinding] for a TCP session, or nil if the
+// cluster's connections are not tied to a server name or client. A session has
+// no authority, so the service's host name is used as the server name. Envoy
+// neither sends nor verifies a name in this case, so with the system roots it
+// accepts any valid certificate.
 func (c *Cluster) BindingForSession(client, local netip.AddrPort) *ConnBinding {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -101,8 +102,8 @@ func (b *ConnBinding) clone() *ConnBinding {
 // created for a may carry a request with b.
 func sameBinding(a, b *ConnBinding) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// poolKey returns a string that is equal for equal Bindings. It is empty for a
-// nil Binding.
+// poolKey returns the connection pool key for b, which is equal for equal
+// bindings. It is empty if b is nil.
 func (b *ConnBinding) poolKey() string {
 	if b == nil {
 		return ""

@@ -10,7 +10,7 @@ import (
 // or without verifying the server's name, carries no new request, whether it
 // was idle or busy at the time of the change. Its current requests may finish,
 // unless TLS to the endpoint has been enabled or tightened. See
-// [DialGeneration.AllowsLongLived].
+// [DialGeneration.AllowsLongLivedStreams].
 
 // A DialGeneration identifies the version of a host's dial settings with which
 // a connection was opened. The generation increases each time these settings
@@ -24,9 +24,10 @@ type DialGeneration struct {
 // Call it before dialing.
 func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dialGeneration.Load()} }
 
-// AllowsLongLived reports whether a long-lived stream, such as a WebSocket or a
-// TCP session, may continue on a connection dialed at generation w. It returns
-// false if TLS to the endpoint has since been enabled or tightened.
+// AllowsLongLivedStreams reports whether a long-lived stream, such as a
+// WebSocket or a TCP session, may continue on a connection dialed at generation
+// w. It returns false if TLS to the endpoint has since been enabled or
+// tightened.
 func (w DialGeneration) AllowsLongLivedStreams() bool {
 	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
 }
@@ -55,9 +56,11 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.closeIdleConnsLocked()
 }
 
-// isTLSTightened reports whether the last hop now uses TLS that is new or
-// different, or that has started to verify the server's name. It returns false
-// if TLS was removed, because there is then nothing to protect.
+// isTLSTightened reports whether the innermost connection layer of an endpoint
+// uses TLS that is new or different after an update, or that has started to
+// verify the server's name. The arguments old and now list the layers before
+// and after the update. It returns false if TLS was removed, because there is
+// then nothing to protect.
 func isTLSTightened(old, now []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(now)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(old))
@@ -70,8 +73,9 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// retire closes a host that is being replaced by a new one with the same key.
-// If tightened is true, its long-lived streams may not continue.
+// retire closes a host that is being replaced by a new host with the same key.
+// The argument tightened indicates that TLS to the endpoint was enabled or made
+// stricter, in which case the host's long-lived streams may not continue.
 func (h *Host) retire(tightened bool) {
 	if tightened {
 		h.minSafeGeneration.Store(h.dialGeneration.Add(1))

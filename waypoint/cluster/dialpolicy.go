@@ -19,16 +19,16 @@ import (
 // proxy does not dial these for a client. The check applies to the address that
 // is actually dialed.
 type DialPolicy struct {
-	// LocalAddrs lists forbidden addresses of the node and this pod, in
-	// addition to those of the pod's network interfaces.
+	// ForbiddenLocalAddrs lists forbidden addresses of the node and this pod,
+	// in addition to those of the pod's network interfaces.
 	ForbiddenLocalAddrs []netip.Addr
-	// Allowed lists ranges that may be dialed even though they would otherwise
-	// be forbidden.
+	// AllowedRanges lists ranges that may be dialed even though they would
+	// otherwise be forbidden.
 	AllowedRanges []netip.Prefix
 }
 
-// checkAddr returns an error that explains why a must not be dialed, or nil if
-// it is allowed.
+// checkAddr returns an error that explains why the given address must not be
+// dialed, or nil if it is allowed.
 func (r *DialPolicy) checkAddr(a netip.Addr) error {
 	a = a.Unmap().WithZone("")
 	if slices.ContainsFunc(r.AllowedRanges, func(p netip.Prefix) bool { return p.Contains(a) }) {
@@ -55,9 +55,9 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		"GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
 }
 
-// isInterfaceAddr reports whether a belongs to one of this pod's network
-// interfaces. It lists the interfaces on every call, because one may be added
-// later.
+// isInterfaceAddr reports whether the given address belongs to one of this
+// pod's network interfaces. It lists the interfaces on every call, because an
+// interface may be added later.
 func isInterfaceAddr(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -96,8 +96,9 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 	return nil, err
 }
 
-// dialWithTimeShare dials address with an equal share of the time remaining in
-// ctx. left is the number of addresses still to be tried, including this one.
+// dialWithSplitTimeout dials address with a timeout of the time remaining in
+// ctx divided by remainingAddrs. remainingAddrs is the number of addresses
+// still to be tried, including this one.
 func (m *Manager) dialWithSplitTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
 	if end, ok := ctx.Deadline(); ok && remainingAddrs > 1 {
 		var cancel context.CancelFunc

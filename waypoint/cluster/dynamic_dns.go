@@ -14,12 +14,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A NameError describes why a DNS name requested by a client could not be
+// A DNSNameError describes why a DNS name requested by a client could not be
 // resolved to an endpoint. The request fails with a 503.
 type DNSNameError struct {
 	Name string
 	Err  error
-	// Overflow is true if the request was rejected because the DNS cache is
+	// IsOverflow is true if the request was rejected because the DNS cache is
 	// full or too many requests are waiting for lookups.
 	IsOverflow bool
 }
@@ -62,8 +62,8 @@ type dnsCacheEntry struct {
 	lastPicked time.Time
 }
 
-// pick returns the host for authority, and resolves the name if necessary. If
-// authority has no port, port is used, or the configured port if port is 0.
+// pickHost returns the host for authority, and resolves the name if necessary.
+// If authority has no port, port is used, or the configured port if port is 0.
 func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")
@@ -122,7 +122,7 @@ func (e *dnsCacheEntry) hostOrError() (*Host, error) {
 	return e.Host, nil
 }
 
-// contains reports whether h is the host of a cached name.
+// containsHost reports whether h is the host of a cached name.
 func (n *dnsCache) containsHost(h *Host) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

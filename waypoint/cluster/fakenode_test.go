@@ -53,17 +53,17 @@ var unlimitedBreakers = compiled.CircuitBreakers{
 	MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit, MaxRetries: noBreakerLimit,
 }
 
-// podEndpoint returns the endpoint of the fakeNode's nth pod, with more as
-// additional hops.
+// podEndpoint returns the endpoint of the fakeNode's nth pod, with extraHops as
+// additional connection layers.
 func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 	e := newTestEndpoint(fmt.Sprintf("10.0.0.%d:80", n), 1, 0, 0)
 	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Key}}}, extraHops...)
 	return e
 }
 
-// withFakeNode calls do with a fakeNode whose cluster has the configuration
-// cfg, and one pod by default. Afterward, it verifies that no connection is
-// still counted.
+// withFakeNode calls the given function with a fakeNode whose cluster has the
+// configuration cfg, and one pod by default. Afterward, it verifies that no
+// connection is still counted.
 func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -243,7 +243,7 @@ func sendAndRelease(l *StreamLease, path string) string {
 	return number
 }
 
-// wantRequestOnConn sends a request and verifies that it uses the connection
+// checkRequestOnConn sends a request and verifies that it uses the connection
 // with the number want.
 func (f *fakeNode) checkRequestOnConn(h *Host, b *ConnBinding, want string) {
 	f.t.Helper()
@@ -253,9 +253,9 @@ func (f *fakeNode) checkRequestOnConn(h *Host, b *ConnBinding, want string) {
 	synctest.Wait()
 }
 
-// wantConnections verifies the state of every connection that the pods have
-// seen, which is "open" or a description of how it ended. It also verifies the
-// counts of open connections.
+// checkConnectionStates verifies the state of every connection that the pods
+// have seen, which is "open" or a description of how it ended. It also verifies
+// the counts of open connections.
 func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
 	f.t.Helper()
 	synctest.Wait()
@@ -281,8 +281,8 @@ func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
 	}
 }
 
-// withBothHTTPVersions runs do once with HTTP/1.1 and once with HTTP/2 as the
-// upstream protocol.
+// withBothHTTPVersions calls the given function twice: once with HTTP/1.1 and
+// once with HTTP/2 as the upstream protocol.
 func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
 	t.Helper()
 	for name, protocol := range map[string]compiled.Protocol{

@@ -62,7 +62,7 @@ func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 	return g.hostAtWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
-// goldenStride returns a step size that visits all n positions of a cycle
+// goldenRatioStride returns a step size that visits all n positions of a cycle
 // before repeating, and keeps consecutive positions far apart. It is close to n
 // divided by the golden ratio, and coprime to n.
 func goldenRatioStride(n uint64) uint64 {

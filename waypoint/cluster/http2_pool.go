@@ -19,15 +19,15 @@ import (
 // this many.
 const maxStreamsPerConn = 100
 
-// A Pool shares HTTP/2 connections, grouped by key. A connection accepts no new
-// stream if its output is blocked, it has maxStreamsPerConn streams, or it has
-// received a GOAWAY. When no connection is available, the pool dials one on
-// behalf of all waiting callers. It never dials while holding its lock.
+// An HTTP2Pool shares HTTP/2 connections, grouped by key. A connection accepts
+// no new stream if its output is blocked, it has maxStreamsPerConn streams, or
+// it has received a GOAWAY. When no connection is available, the pool dials one
+// on behalf of all waiting callers. It never dials while holding its lock.
 type HTTP2Pool struct {
 	manager *Manager
 
-	// maxGroups is the number of groups at which creating another one evicts an
-	// idle group. Zero means no limit.
+	// maxConnGroups is the number of groups at which creating another one
+	// evicts an idle group. Zero means no limit.
 	maxConnGroups int
 
 	mu          sync.Mutex
@@ -51,7 +51,7 @@ type poolConn struct {
 	telemetryLink *telemetry.UpstreamConn
 }
 
-// maxResetDebt is the number by which reset streams may exceed completed
+// maxExcessResets is the number by which reset streams may exceed completed
 // streams before a connection is retired. The connection's open streams may
 // still be reset after that.
 //
@@ -61,17 +61,17 @@ type poolConn struct {
 // connection.
 const maxExcessResets = 200
 
-// A resetTracker estimates the peer's count of the streams that were reset
-// locally on a connection. Each reset adds one and each completed stream
+// A streamResetTracker estimates the peer's count of the streams that were
+// reset locally on a connection. Each reset adds one and each completed stream
 // subtracts one, as in package h2.
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	excessResets                   int64
-	retired                        bool // exceeded maxResetDebt; now draining
+	retired                        bool // exceeded maxExcessResets; now draining
 }
 
-// updateAndCheck records the new totals of reset and completed streams, and
-// reports whether the debt exceeds maxResetDebt.
+// updateAndCheckLimit records the new totals of reset and completed streams,
+// and reports whether resets exceed completions by more than maxExcessResets.
 func (w *streamResetTracker) updateAndCheckLimit(resets, completed int64) bool {
 	w.excessResets = max(0, w.excessResets+resets-w.resetStreams-(completed-w.completedStreams))
 	w.resetStreams, w.completedStreams = resets, completed
@@ -113,15 +113,16 @@ func (c *poolConn) openStream() (*h2.Stream, error) {
 	return s, err
 }
 
-// poolConfig holds the settings for new connections in a [Pool].
+// poolConfig holds the settings for new connections in a [HTTP2Pool].
 type poolConfig struct {
-	http2            compiled.HTTP2Settings
-	headerOptions    compiled.UpstreamHeaderOptions
-	idleTimeout      time.Duration
-	maxRequests      uint32
-	maxAge           time.Duration // 0 means no limit
-	onClose          func()
-	newTelemetryLink func(message.Conn) *telemetry.UpstreamConn // nil if no telemetry link is needed
+	http2         compiled.HTTP2Settings
+	headerOptions compiled.UpstreamHeaderOptions
+	idleTimeout   time.Duration
+	maxRequests   uint32
+	maxAge        time.Duration // 0 means no limit
+	onClose       func()
+	// nil if no telemetry link is needed.
+	newTelemetryLink func(message.Conn) *telemetry.UpstreamConn
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
@@ -137,8 +138,8 @@ func newPool(m *Manager) *HTTP2Pool {
 	return &HTTP2Pool{manager: m, connGroups: map[string]*connGroup{}}
 }
 
-// tryOpen opens a stream on an existing connection for key. It returns nil if
-// no connection has capacity.
+// tryOpenStream opens a stream on an existing connection for key. It returns
+// nil if no connection has capacity.
 func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,8 +163,8 @@ func (g *connGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) 
 	return nil, nil
 }
 
-// open opens a stream for key, and calls dial if no connection has capacity. It
-// fails if dial fails, ctx ends or the pool is closed.
+// openStream opens a stream for key, and calls dial if no connection has
+// capacity. It fails if dial fails, ctx ends or the pool is closed.
 func (p *HTTP2Pool) openStream(
 	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
 ) (*h2.Stream, *telemetry.UpstreamConn, error) {
@@ -320,9 +321,9 @@ func (p *HTTP2Pool) drain() {
 	}
 }
 
-// drainGrace is how long streams may continue on a drained upstream connection.
-// It equals the default idle timeout of one hour. Streams that are still open
-// by then belong to abandoned tunnels.
+// drainGracePeriod is how long streams may continue on a drained upstream
+// connection. It equals the default idle timeout of one hour. Streams that are
+// still open by then belong to abandoned tunnels.
 const drainGracePeriod = time.Hour
 
 // close closes all connections immediately and prevents new ones.
@@ -352,7 +353,7 @@ func (p *HTTP2Pool) NumConns() int {
 }
 
 // pingState tracks a connection after a liveness PING was sent on it. It is
-// guarded by Pool.mu.
+// guarded by HTTP2Pool.mu.
 type pingState struct {
 	awaitingAck     bool // any received data counts as an ack
 	bytesReadAtPing int64

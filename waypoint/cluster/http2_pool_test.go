@@ -21,8 +21,8 @@ func (f *fakeNode) openTunnel(h *Host) message.Conn {
 	return conn
 }
 
-// wantHBONEConns verifies how many connections to the node were made in total,
-// are still open, and are in the pool.
+// checkHBONEConnCounts verifies how many connections to the node were made in
+// total, are still open, and are in the pool.
 func (f *fakeNode) checkHBONEConnCounts(made, open, pooled int) {
 	f.t.Helper()
 	synctest.Wait()
@@ -119,9 +119,9 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 	})
 }
 
-// slowDial returns a function that connects to the node after one second,
-// except that its first failures calls fail. count returns the number of calls
-// so far.
+// slowDial returns a dial function that connects to the fake node after one
+// second. The argument failures is the number of initial calls that fail
+// instead. The returned function count reports the number of dials so far.
 func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.Conn, error), count func() int) {
 	var mu sync.Mutex
 	n := 0

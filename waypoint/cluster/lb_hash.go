@@ -10,16 +10,16 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// A hashTable maps a request's hash to a host for consistent hashing. The
-// implementations match Envoy's exactly, so that both proxies send a request to
-// the same endpoint. attempt is 0 at first, and higher when the caller has
-// rejected earlier results.
+// A consistentHashTable maps a request's hash to a host for consistent hashing.
+// The implementations match Envoy's exactly, so that both proxies send a
+// request to the same endpoint. attempt is 0 at first, and higher when the
+// caller has rejected earlier results.
 type consistentHashTable interface {
 	hostFor(hash uint64, attempt int) *Host
 }
 
-// A hostShare is the fraction of a hashTable that belongs to one host. The
-// fractions of all hosts sum to 1. A host is hashed by its address as Envoy
+// A hostHashFraction is the fraction of a hashTable that belongs to one host.
+// The fractions of all hosts sum to 1. A host is hashed by its address as Envoy
 // prints it.
 type hostHashFraction struct {
 	host     *Host

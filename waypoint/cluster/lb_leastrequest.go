@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// maxCandidates limits how many hosts a weighted pick compares, so that its
-// cost does not grow with the cluster. With this many, sampling changes a
-// host's expected traffic by only a few percent of its value.
+// maxWeightedPickCandidates limits how many hosts a weighted pick compares, so
+// that its cost does not grow with the cluster. With this many, sampling
+// changes a host's expected traffic by only a few percent of its value.
 const maxWeightedPickCandidates = 32
 
 // pickLeastRequest picks a host for LEAST_REQUEST. turn counts the cluster's

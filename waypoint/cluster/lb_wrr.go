@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// hostLoad holds the weight derived from a host's ORCA load reports. Times are
-// in Unix nanoseconds, and 0 means never.
+// hostLoadWeight holds the weight derived from a host's ORCA load reports.
+// Times are in Unix nanoseconds, and 0 means never.
 type hostLoadWeight struct {
 	weight        atomic.Uint32
 	firstReportAt atomic.Int64 // start of the current series of reports

@@ -16,7 +16,8 @@ import (
 // that the configuration allows this and another endpoint can serve them.
 //
 // A single slow request never marks an endpoint as down. liveness_check.go
-// defines the evidence that is required, and probe.go how recovery is detected.
+// defines the evidence that is required, and recovery_probe.go how recovery is
+// detected.
 type Liveness int32
 
 // The liveness states of an endpoint.
@@ -47,7 +48,7 @@ func (s Liveness) String() string {
 // outlier detection or count it as a retry.
 var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoints are available")
 
-// MaxRepicks is the number of times that a request should pick another host
+// MaxHostRepicks is the number of times that a request should pick another host
 // after [ErrHostUnreachable]. If half of the endpoints are unreachable, one
 // request in a thousand reaches this limit.
 const MaxHostRepicks = 10
@@ -67,7 +68,7 @@ type livenessState struct {
 // Liveness returns the host's current liveness state.
 func (h *Host) Liveness() Liveness { return Liveness(h.liveness.liveness.Load()) }
 
-// Avoided reports whether the load balancer skips the host because it is
+// IsAvoidedByLB reports whether the load balancer skips the host because it is
 // unreachable or unresponsive.
 func (h *Host) IsAvoidedByLB() bool { return h.liveness.avoidedByLB.Load() }
 
@@ -79,8 +80,8 @@ func (h *Host) MarkAlive() { h.requestsAtLastResponse.Store(h.Stats.RequestsTota
 // request should pick another host instead of waiting for a connection.
 func (h *Host) shouldSkipDial() bool { return h.IsAvoidedByLB() && h.Liveness() == Unreachable }
 
-// A livenessChange is a new liveness state that a tick has determined for a
-// host.
+// A livenessChange pairs a host with the new liveness state that the periodic
+// liveness check has determined for it.
 type livenessChange struct {
 	*Host
 	newState Liveness
@@ -179,8 +180,8 @@ func (l *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
 	return c
 }
 
-// end removes the attempt c and returns the cause of its cancellation, if any.
-// timedOut indicates that the attempt failed without a response.
+// endAttempt removes the attempt c and returns the cause of its cancellation,
+// if any. timedOut indicates that the attempt failed without a response.
 func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -189,9 +190,9 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	return c.cancelCause
 }
 
-// tick ages the pending attempts by one liveness tick. It reports whether any
-// attempt has been pending for more than graceTicks, or has failed without a
-// response since the last tick.
+// ageAttempts ages the pending attempts by one liveness tick. It reports
+// whether any attempt has been pending for more than graceTicks, or has failed
+// without a response since the last tick.
 func (l *dialTracker) ageAttempts(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -33,8 +33,8 @@ const (
 	ticksPerSecond       = int(time.Second / livenessTickInterval)
 	ticksPerMinute       = 60 * ticksPerSecond
 
-	// logFalsePositiveRate is the natural logarithm of the accepted
-	// probability, per tick, that a healthy host is marked as unresponsive.
+	// lnFalsePositiveRate is the natural logarithm of the accepted probability,
+	// per tick, that a healthy host is marked as unresponsive.
 	lnFalsePositiveRate = -14
 	// maxResponseGraceTicks caps the extra time that a host gets before it is
 	// marked as unresponsive again after it turned out to be merely slow.
@@ -52,8 +52,8 @@ type livenessChecker struct {
 	running  bool // a tick is scheduled or running
 }
 
-// watchLiveness registers c with the liveness check, which then visits it until
-// it is idle and all its hosts are responsive.
+// startLivenessCheck registers c with the liveness check, which then visits it
+// until it is idle and all its hosts are responsive.
 func (c *Cluster) startLivenessCheck() {
 	if c.inLivenessCheck.Load() { // fast path for nearly all requests
 		return
@@ -90,7 +90,7 @@ func (m *Manager) checkLiveness() {
 		}
 		c.inLivenessCheck.Store(false)
 		// A request may have started since the check above. Any later request
-		// sees that livenessWatched is false.
+		// sees that inLivenessCheck is false.
 		if c.isBusy() {
 			c.startLivenessCheck()
 		}
@@ -116,8 +116,8 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 	return requestCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
-// A hostObservation holds the data that earlier liveness ticks collected about
-// a host. Each tick compares the host's counters with it.
+// A livenessObservation holds the data that earlier liveness ticks collected
+// about a host. Each tick compares the host's counters with it.
 type livenessObservation struct {
 	requestCounts                                     // at the last tick
 	activeRequests         int64                      // requests in flight at the last tick
@@ -126,8 +126,8 @@ type livenessObservation struct {
 	requestsAtLastResponse uint64                     // the Host's value at the last tick
 	justResponded          bool                       // responded between the last two ticks
 	ticksSinceResponse     int
-	// graceTicks is the minimum ticksSinceResponse before the host can be
-	// marked as unresponsive. Zero means the default of one second.
+	// responseGraceTicks is the minimum ticksSinceResponse before the host can
+	// be marked as unresponsive. Zero means the default of one second.
 	responseGraceTicks       int
 	countsBeforeLastResponse struct { // counters one tick before the last response
 		own, all        requestCounts
@@ -135,8 +135,8 @@ type livenessObservation struct {
 	}
 	tunnelsStalled       bool // its tunnel connections ignore PINGs
 	ticksWithoutResponse int  // ticks with requests but no response
-	// nextPingTick is the value of quietTicks after which a PING is sent or its
-	// result is checked.
+	// nextPingTick is the value of ticksWithoutResponse after which a PING is
+	// sent or its result is checked.
 	nextPingTick int
 	pingSent     bool // the PING's result is not checked yet
 }
@@ -154,7 +154,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		e := &h.liveness.observation
 		atLastResponse := h.requestsAtLastResponse.Load()
 		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
-		now.startedRequests = h.Stats.RequestsTotal.Load() // load last, so that started >= responded
+		// Load last, so that started >= responded.
+		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
 		if e.justResponded = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.justResponded {
 			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
@@ -192,8 +193,9 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// decayGrace halves the grace periods that slow responses and slow dials have
-// earned. It is called once a minute.
+// halveGracePeriods halves the extra time that the liveness check allows for
+// responses and dials after it has found them to be slow. It is called once a
+// minute.
 func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 	if n := c.dialGraceTicks.Load(); n > 0 {
 		c.dialGraceTicks.Store(n / 2)
@@ -254,8 +256,8 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalsePositiveRate
 }
 
-// checkTunnels sends PINGs on the connections that carry the tunnels of h while
-// requests are waiting for a response. It reports whether all of these
+// pingTunnelConns sends PINGs on the connections that carry the tunnels of h
+// while requests are waiting for a response. It reports whether all of these
 // connections are stalled. The interval between PINGs grows to a minute,
 // because sessions and streams may legitimately be idle for hours.
 func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {

@@ -21,7 +21,7 @@ import (
 // four endpoints, some of which accept no connections or send no responses, and
 // clients that send requests continuously. They run on a fake clock.
 
-// A podMode is the behavior of a fake endpoint.
+// A fakePodBehavior is the behavior of a fake endpoint.
 type fakePodBehavior int32
 
 const (

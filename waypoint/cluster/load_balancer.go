@@ -53,7 +53,7 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 // start.
 //
 // Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
-// An error is either [ErrNoHealthyHost] or a *NameError.
+// An error is either [ErrNoHealthyHost] or a *DNSNameError.
 func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 	v := c.snapshot.Load()
 	if v.warming != nil {
@@ -109,10 +109,10 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 	return got.(*Host), nil
 }
 
-// choosePriority selects a priority level using draw, a number in [0, 1). Each
-// level receives as much of the remaining traffic as its health allows. Levels
-// whose bits are set in skip are excluded, unless no other level has capacity.
-// It may return nil if no level has capacity.
+// choosePriority selects a priority level using the argument draw, a number in
+// [0, 1). Each level receives as much of the remaining traffic as its health
+// allows. Levels whose bits are set in the mask skip are excluded, unless no
+// other level has capacity. It may return nil if no level has capacity.
 func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLevel {
 	if len(v.priorityLevels) == 1 {
 		return &v.priorityLevels[0]
@@ -181,9 +181,9 @@ func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) 
 	return h
 }
 
-// maxSlowStartDraws limits how often a pick is repeated because it chose a host
-// in slow start. If all hosts are new, four out of five picks finish within the
-// limit, and the rest use their last draw.
+// maxSlowStartRepicks limits how often a pick is repeated because it chose a
+// host in slow start. If all hosts are new, four out of five picks finish
+// within the limit, and the rest use their last draw.
 const maxSlowStartRepicks = 16
 
 // slowStartFactor returns the fraction of its normal traffic that h should
@@ -197,8 +197,8 @@ func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 	return max(s.MinWeight, math.Pow(float64(max(age, 0))/float64(s.Window), 1/s.Aggression))
 }
 
-// pickFrom picks a host for the policies that do not depend on the number of
-// active requests. It does not apply slow start.
+// pickFromHostSet picks a host for the policies that do not depend on the
+// number of active requests. It does not apply slow start.
 func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:
@@ -213,8 +213,8 @@ func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
 	}
 }
 
-// pickHashed picks a host for RING_HASH or MAGLEV. As in Envoy, the hash also
-// selects the priority, so equal hashes use the same level.
+// pickHostByHash picks a host for RING_HASH or MAGLEV. As in Envoy, the hash
+// also selects the priority, so equal hashes use the same level.
 func (v *clusterSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {

@@ -69,8 +69,8 @@ func TestPriorityTrafficShares(t *testing.T) {
 	}
 }
 
-// pickSequence picks a host n times and returns the last octets of the picked
-// addresses.
+// pickedHostSequence picks a host n times and returns the last octets of the
+// picked addresses.
 func pickedHostSequence(c *Cluster, n int, p PickContext) (s string) {
 	for range n {
 		if h, err := c.Pick(&p); err == nil {

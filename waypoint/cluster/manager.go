@@ -51,7 +51,7 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts       Options
-	tunnelPool *HTTP2Pool // HBONE connections, keyed by hopsKey
+	tunnelPool *HTTP2Pool // HBONE connections, keyed by poolKeyForHops
 
 	mu                 sync.Mutex
 	lastLinkID         atomic.Uint64                // counts connections to endpoints
@@ -95,18 +95,18 @@ func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] 
 // All returns the current clusters by name. The caller must not modify the map.
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
-// TunnelConns returns the number of pooled HBONE connections to endpoints.
+// TunnelConnCount returns the number of pooled HBONE connections to endpoints.
 func (m *Manager) TunnelConnCount() int { return m.tunnelPool.NumConns() }
 
 // Update applies the clusters of p. Existing clusters get their new
 // configuration and keep their state. Clusters that are missing from p stay
-// until [Manager.Prune], because requests that started with the previous
-// configuration may still need them.
+// until [Manager.PruneRemovedClusters], because requests that started with the
+// previous configuration may still need them.
 func (m *Manager) Update(p *compiled.Config) { m.UpdateNamedClusters(p, maps.Keys(p.Clusters)) }
 
-// UpdateOnly is like [Manager.Update], but applies only the named clusters. The
-// caller must know that no other cluster has changed since the last update. The
-// cost is proportional to the number of names.
+// UpdateNamedClusters is like [Manager.Update], but applies only the named
+// clusters. The caller must know that no other cluster has changed since the
+// last update. The cost is proportional to the number of names.
 func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -148,9 +148,9 @@ func (m *Manager) newCluster(name string) *Cluster {
 	return c
 }
 
-// Prune removes the clusters that were missing from the last update and closes
-// their idle connections. In-flight requests finish. Call it some time after
-// the new configuration has replaced the previous one.
+// PruneRemovedClusters removes the clusters that were missing from the last
+// update and closes their idle connections. In-flight requests finish. Call it
+// some time after the new configuration has replaced the previous one.
 func (m *Manager) PruneRemovedClusters() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

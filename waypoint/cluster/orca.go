@@ -55,8 +55,8 @@ func parseBinaryLoadReport(r *orcav3.OrcaLoadReport, text string) error {
 	return proto.Unmarshal(raw, r)
 }
 
-// parseTextLoad parses a comma-separated list of name=value or name:value pairs
-// into r.
+// parseTextLoadReport parses a comma-separated list of name=value or name:value
+// pairs into r.
 func parseTextLoadReport(r *orcav3.OrcaLoadReport, text string) error {
 	seen := map[string]bool{}
 	for entry := range strings.SplitSeq(text, ",") {

@@ -36,7 +36,8 @@ const (
 	TimedOut
 )
 
-// OutcomeOf returns the outcome of a response with the given HTTP status.
+// OutcomeForStatus returns the outcome of a response with the given HTTP
+// status.
 func OutcomeForStatus(status int) Outcome {
 	switch {
 	case status == 502, status == 503, status == 504:
@@ -141,7 +142,7 @@ func resetCounter(n *atomic.Uint32) {
 }
 
 // recordFailure increments the consecutive failure counter n. When n reaches
-// limit, it ejects the host with a probability of enforce percent. A limit of 0
+// limit, it ejects the host with the probability enforcePercent. A limit of 0
 // disables the check.
 func (h *Host) recordFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 	if limit == 0 || n.Add(1) != limit {
@@ -166,7 +167,7 @@ func (c *Cluster) eject(h *Host) {
 	}
 }
 
-// isMemberLocked reports whether h still belongs to the cluster.
+// containsHostLocked reports whether h still belongs to the cluster.
 func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 	if v.dnsCache != nil {
 		return v.dnsCache.containsHost(h)
@@ -174,9 +175,9 @@ func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 	return c.hosts[h.Key] == h
 }
 
-// membersLocked returns the hosts that outlier detection applies to. The names
-// of a DYNAMIC_DNS cluster are added and removed without a new snapshot, so for
-// such a cluster it also recounts the ejected hosts.
+// outlierHostsLocked returns the hosts that outlier detection applies to. The
+// names of a DYNAMIC_DNS cluster are added and removed without a new snapshot,
+// so for such a cluster it also recounts the ejected hosts.
 func (c *Cluster) outlierHostsLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
@@ -314,8 +315,8 @@ func (h *Host) countOutcome(o Outcome) {
 	}
 }
 
-// ejectByPercentage ejects the hosts whose failure percentage in the past
-// interval reached the threshold, and sets *changed if it ejected any. It
+// ejectByFailurePercentage ejects the hosts whose failure percentage in the
+// past interval reached the threshold, and sets *changed if it ejected any. It
 // reports whether the interval had any requests.
 func (c *Cluster) ejectByFailurePercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage

@@ -15,7 +15,7 @@ type priorityLevel struct {
 	hostCount         int
 	drainingHostCount int // not counted in total, because they have not failed
 	inPanicMode       bool
-	// capacity is the fraction of all traffic that the level can accept.
+	// trafficCapacity is the fraction of all traffic that the level can accept.
 	trafficCapacity float64
 	// localities is set if a locality is picked before a host
 	// (LB.LocalityWeighted). totalLocalityWeight is the sum of their effective
@@ -96,9 +96,9 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 	return ls
 }
 
-// assessHealth sets the capacity of each level and decides which levels are in
-// panic mode. panicThreshold is a percentage; istiod's default of 0 disables
-// panic mode.
+// setCapacityAndPanicMode sets the capacity of each level and decides which
+// levels are in panic mode. panicThreshold is a percentage; istiod's default of
+// 0 disables panic mode.
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.
@@ -161,7 +161,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	}
 }
 
-// hashShares returns each host's fraction of the level's hash table. With
+// hashFractions returns each host's fraction of the level's hash table. With
 // localities, a host gets a fraction of its locality's share. As in Envoy, a
 // locality's share does not shrink when its hosts fail; its remaining hosts
 // take over their part.
@@ -181,8 +181,9 @@ func (l *priorityLevel) hashFractions() []hostHashFraction {
 	return out
 }
 
-// appendShares divides the fraction size of a hash table among the hosts by
-// weight, and appends the results to out.
+// appendHashFractions divides a fraction of a consistent hash table among the
+// hosts by weight, and appends each host's part to out. The argument size is
+// the fraction to divide.
 func (g *hostSet) appendHashFractions(out []hostHashFraction, size float64) []hostHashFraction {
 	for _, h := range g.hosts {
 		out = append(out, hostHashFraction{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
@@ -227,8 +228,8 @@ func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 	}
 }
 
-// pickNotEjected picks a host that is not ejected, unless its priority level is
-// in panic mode.
+// pickNonEjectedHost picks a host that is not ejected, unless its priority
+// level is in panic mode.
 func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.

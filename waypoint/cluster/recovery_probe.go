@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A hostProbe periodically checks whether a host that is down has recovered. It
-// runs at most one probe at a time.
+// A recoveryProbe periodically checks whether a host that is down has
+// recovered. It runs at most one probe at a time.
 //
 // An [Unreachable] host is probed with an empty connection over all its hops.
 // An [Unresponsive] host can only be probed with a request, and there is no
@@ -26,25 +26,26 @@ type recoveryProbe struct {
 	// accepts connections until its backlog is full.
 	stateAfterConnect Liveness
 
-	inFlight           atomic.Bool
-	cancel             atomic.Pointer[context.CancelFunc] // cancels the probe's dial
-	blockedByConnLimit atomic.Bool                        // max_connections prevented the last probe
+	inFlight atomic.Bool
+	cancel   atomic.Pointer[context.CancelFunc] // cancels the probe's dial
+	// max_connections prevented the last probe.
+	blockedByConnLimit atomic.Bool
 }
 
-// The delay between connection probes doubles from minProbeBackoff to
-// maxProbeBackoff. Trial requests are sent every maxProbeBackoff. All values
-// are in liveness ticks.
+// The delay between connection probes doubles from minProbeBackoffTicks to
+// maxProbeBackoffTicks. Trial requests are sent every maxProbeBackoffTicks. All
+// values are in liveness ticks.
 const (
 	minProbeBackoffTicks = 1 * ticksPerSecond
 	maxProbeBackoffTicks = 8 * ticksPerSecond
-	// busyTrialDelay is the additional delay before a trial request while
-	// another request is pending at the host. The pending request may be a long
-	// poll or an open stream.
+	// busyHostTrialDelayTicks is the additional delay before a trial request
+	// while another request is pending at the host. The pending request may be
+	// a long poll or an open stream.
 	busyHostTrialDelayTicks = ticksPerMinute
 )
 
-// start begins probing h, which has just gone down. was is the host's previous
-// state.
+// start begins probing the host h, which has just gone down. prevState is the
+// host's previous liveness state.
 func (p *recoveryProbe) start(h *Host, prevState Liveness) {
 	p.ticksUntilNext, p.backoffTicks, p.stateAfterConnect = 0, minProbeBackoffTicks, prevState
 	if h.Liveness() == Unresponsive {

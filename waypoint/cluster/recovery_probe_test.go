@@ -93,8 +93,8 @@ func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 	return dialed, log
 }
 
-// timeUntil advances the clock tick by tick until the first endpoint is in
-// state s, and returns the elapsed time. It stops after a minute.
+// timeUntilLiveness advances the clock tick by tick until the first endpoint is
+// in state s, and returns the elapsed time. It stops after a minute.
 func (w *livenessFixture) timeUntilLiveness(s Liveness) (d time.Duration) {
 	for synctest.Wait(); w.controlledHost.Liveness() != s && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTickInterval)

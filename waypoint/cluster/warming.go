@@ -14,8 +14,9 @@ type warmingState struct {
 	deadline time.Time
 }
 
-// nextWarming returns the warming state for the configuration cfg, or nil if
-// the cluster is not warming. last is the current state.
+// nextWarmingState returns the cluster's warming state after the configuration
+// cfg is applied, or nil if the cluster is not waiting for its first endpoints.
+// The argument last is the current warming state.
 func (c *Cluster) nextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.WarmTimeout == 0:

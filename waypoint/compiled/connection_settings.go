@@ -26,8 +26,8 @@ func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
 }
 
 // HTTP2Options returns o with the connection manager's settings for downstream
-// connections applied. The lifetime fallback is used if the manager sets no
-// lifetime limits.
+// connections applied. If the manager sets no connection lifetime limits, those
+// of the argument fallback are used.
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
@@ -54,8 +54,9 @@ type ConnectionLifetime struct {
 	MaxRequests uint32
 }
 
-// OrDefault returns l if it sets any limit, and other if it does not. The two
-// are never mixed, so a limit always keeps the jitter configured with it.
+// OrDefault returns l if l sets any limit, and otherwise returns its argument.
+// The two values are never mixed, so a limit always keeps the jitter configured
+// with it.
 func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifetime {
 	if l.Duration == 0 && l.MaxRequests == 0 {
 		return other

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// generateMesh returns resources for n copies of the sample Service. Each has
-// one HTTP port, a filter chain, a cluster and two endpoints.
+// generateMeshResources returns resources for n copies of the sample Service.
+// Each has one HTTP port, a filter chain, a cluster and two endpoints.
 func generateMeshResources(tb testing.TB, n int) Resources {
 	tb.Helper()
 	res := loadSampleResources(tb)

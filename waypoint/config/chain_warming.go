@@ -13,27 +13,30 @@ import (
 // the wait times out, the new version takes effect and fails closed.
 
 const (
-	// resourceTimeout limits the wait for a resource from istiod, which
+	// resourceWaitTimeout limits the wait for a resource from istiod, which
 	// normally arrives within milliseconds. It also delays that Service's
 	// policy changes, so it is short.
 	resourceWaitTimeout = 5 * time.Second
 
-	// moduleTimeout limits the wait for a plugin that is being downloaded,
-	// compiled or started. Each step has its own limit, and a failure ends the
-	// wait, so this is only a backstop. A new pod is not ready while it waits.
+	// wasmModuleWaitTimeout limits the wait for a plugin that is being
+	// downloaded, compiled or started. Each step has its own limit, and a
+	// failure ends the wait, so this is only a backstop. A new pod is not ready
+	// while it waits.
 	wasmModuleWaitTimeout = 5 * time.Minute
 )
 
-// warmingState is the state of a filter chain that is waiting for resources.
+// chainWarmingState is the state of a filter chain that is waiting for
+// resources.
 type chainWarmingState struct {
 	since time.Time
-	// previous serves until the chain is warm. It is nil if the chain is new or
-	// its previous version failed closed.
+	// previousChain serves until the chain is warm. It is nil if the chain is
+	// new or its previous version failed closed.
 	previousChain *compiled.Chain
 }
 
-// startWarming marks a newly compiled chain as warming if it waits for
-// something. last is the previous version of the chain, or nil.
+// startWarming marks the newly compiled filter chain ch as warming if it is
+// waiting for a resource. The argument last is the previous version of the
+// chain, or nil.
 func startWarming(ch, last *compiledChain) {
 	switch {
 	case len(ch.pendingResources) == 0:

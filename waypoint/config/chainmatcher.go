@@ -40,12 +40,12 @@ type matcherCompiler struct {
 	// chainRefs records the chain names that were resolved.
 	chainRefs []chainRef
 
-	// prevRanges holds the IP ranges of the previous compilation, for reuse.
+	// prevIPRanges holds the IP ranges of the previous compilation, for reuse.
 	// ipRanges collects those of this compilation.
 	prevIPRanges prevVersionIndex[compiledIPRange]
 	ipRanges     []*compiledIPRange
-	// usage covers the IPMatcher, which is skipped when the listener's fields
-	// are counted.
+	// fieldUsage covers the IPMatcher, which is skipped when the listener's
+	// fields are counted.
 	fieldUsage []*fieldUsage
 }
 
@@ -85,8 +85,9 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 	return m.compileAuthorities(&matcherv3.Matcher_OnMatch{OnMatch: &matcherv3.Matcher_OnMatch_Matcher{Matcher: top}})
 }
 
-// nestedTree returns the matcher nested in on, which must be a matcher_tree,
-// and the input that it tests. It returns a nil matcher if on is an action.
+// nestedTree returns the matcher nested in onMatch, which must be a
+// matcher_tree, and the input that it tests. It returns a nil matcher if
+// onMatch is an action.
 func (m *matcherCompiler) nestedTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
 	if onMatch.GetKeepMatching() {
 		return nil, inputOther, errors.New("keep_matching is not supported")
@@ -246,8 +247,8 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 	return out
 }
 
-// resolveAction returns the filter chain that the action in on names. If there
-// is none, it returns a chain that fails closed.
+// resolveAction returns the filter chain that the action in onMatch names. If
+// there is no such chain, it returns a chain that fails closed.
 func (m *matcherCompiler) resolveAction(onMatch *matcherv3.Matcher_OnMatch) *compiled.Chain {
 	a := onMatch.GetAction()
 	if a == nil {
@@ -269,8 +270,8 @@ func newFailedChain(name string, err error) *compiled.Chain {
 	return &compiled.Chain{Name: name, ConfigErr: err}
 }
 
-// failLeaf records err and returns a chain with the given name that fails
-// closed.
+// failClosedChain records err and returns a chain with the given name that
+// fails closed.
 func (m *matcherCompiler) failClosedChain(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
 	m.leafErrors = append(m.leafErrors, err.Error())
@@ -281,8 +282,9 @@ func (m *matcherCompiler) failClosedMatch(err error) *compiled.ProtocolMatch {
 	return &compiled.ProtocolMatch{Chain: m.failClosedChain("", err)}
 }
 
-// mergePorts returns a match that selects the same chain as a, and falls back
-// to b where a selects none.
+// mergePorts combines two port matches. The result selects the filter chain of
+// the first match, and falls back to the second match where the first selects
+// none.
 func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
 	if a == nil || b == nil || a == b {
 		return cmp.Or(a, b)

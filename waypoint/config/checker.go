@@ -29,8 +29,8 @@ import (
 // A Checker is not safe for concurrent use.
 type Checker struct {
 	seed maphash.Seed
-	// recentValid and olderValid are the two generations of the cache of valid
-	// parts.
+	// recentValidHashes and olderValidHashes are the two generations of the
+	// cache of valid parts.
 	recentValidHashes, olderValidHashes map[uint64]struct{}
 	needsWalkByType                     map[protoreflect.FullName]bool
 	fieldSplitter
@@ -76,8 +76,9 @@ func (c *Checker) markValid(h uint64) {
 	c.recentValidHashes[h] = struct{}{}
 }
 
-// checkOnce calls check unless the part with hash h is known to be valid. If
-// check adds no error to v, checkOnce caches h as valid.
+// checkUnlessCached calls the function check unless the piece of configuration
+// with hash h is known to be valid. If that function adds no error to v, h is
+// cached as valid.
 func (c *Checker) checkUnlessCached(v *validator, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
@@ -249,8 +250,9 @@ func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
 	return nil
 }
 
-// checkExtension validates the extension a using the cache. It returns false if
-// the caller must validate a in full.
+// checkExtension validates the extension configuration in the given Any, using
+// the cache. It returns false if the caller must validate the extension in
+// full.
 func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
@@ -263,7 +265,7 @@ func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	return true
 }
 
-// checkManager validates an http_connection_manager. If the manager without its
+// checkHCM validates an http_connection_manager. If the manager without its
 // routes is known to be valid, only the routes are validated. It returns false
 // if the manager is malformed or has no inline routes.
 func (c *Checker) checkHCM(v *validator, a *anypb.Any) bool {

@@ -23,8 +23,8 @@ func formatErrors(ps []*ValidationError) string {
 	return strings.Join(lines, "\n")
 }
 
-// checkRaw returns the validation errors of a serialized resource, including
-// those of its filter chains.
+// checkSerializedResource returns the validation errors of a serialized
+// resource, including those of its filter chains.
 func (c *Checker) checkSerializedResource(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
 	return append(problems, chainErrors(r)...)

@@ -55,8 +55,8 @@ type clusterBase struct {
 	// lastGood is non-nil if this is an older version, kept because the newest
 	// one cannot be applied.
 	lastGood *lastGoodClusterState
-	// securityUnknown is true if the settings that secure upstream connections
-	// could not be compiled.
+	// securitySettingsUnknown is true if the settings that secure upstream
+	// connections could not be compiled.
 	securitySettingsUnknown bool
 }
 
@@ -277,8 +277,8 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	}
 }
 
-// build returns the cluster that results from b and the EDS assignment cla. cla
-// is nil if no assignment has arrived.
+// buildCluster returns the cluster that results from b and the EDS assignment
+// cla. cla is nil if no assignment has arrived.
 func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) *compiled.Cluster {
 	c := b.template
 	c.Warm = true

@@ -18,16 +18,20 @@ import (
 // concerns listeners. There are many clusters, so
 // [resourceGraph.affectedClusters] selects the ones to check.
 type compileCache struct {
-	listeners               map[string]*compiledListener
-	clusters                map[string]*compiledCluster
-	prevListenerTargets     map[string]internalListenerTarget // listenerTargets of the last compilation
-	internalClusters        map[string]*compiled.Cluster      // clusters that lead to an internal listener
-	clustersAwaitingSecrets map[string]bool                   // clusters held back until a secret arrives
-	faultyClusters          map[string]bool                   // clusters with faults to report
-	secretRefCounts         map[SecretRef]int                 // number of clusters using each secret
+	listeners map[string]*compiledListener
+	clusters  map[string]*compiledCluster
+	// listenerTargets of the last compilation.
+	prevListenerTargets map[string]internalListenerTarget
+	// Clusters that lead to an internal listener.
+	internalClusters map[string]*compiled.Cluster
+	// Clusters held back until a secret arrives.
+	clustersAwaitingSecrets map[string]bool
+	faultyClusters          map[string]bool // clusters with faults to report
+	// Number of clusters using each secret.
+	secretRefCounts map[SecretRef]int
 
 	clustersByEDSName map[string][]string // cluster names by assignment name
-	// edsWasUsed holds the assignments whose use may have changed since the
+	// edsNameWasUsed holds the assignments whose use may have changed since the
 	// last call to [Compiler.EDSChanges], and whether each was in use at that
 	// time.
 	edsNameWasUsed map[string]bool
@@ -42,8 +46,9 @@ func newCompileCache() compileCache {
 	}
 }
 
-// A digest identifies the bytes of a part, such as one of thousands of
-// endpoints. It is the first half of their SHA-256 hash.
+// A contentDigest identifies the serialized bytes of a piece of configuration,
+// such as one of thousands of endpoints. It is the first half of their SHA-256
+// hash.
 type contentDigest [16]byte
 
 func computeDigest(b []byte) (d contentDigest) {
@@ -52,14 +57,15 @@ func computeDigest(b []byte) (d contentDigest) {
 	return d
 }
 
-// compileInputs records everything that a part looked up while it was compiled.
+// compileInputs records everything that was looked up while a filter chain or
+// cluster was compiled.
 type compileInputs struct {
 	resourceLookups        []resourceLookup
 	listenerLookups        []listenerLookup
 	pendingFilterResources []*filter.Pending
 }
 
-// A resourceInput records the result of looking up a resource, which may not
+// A resourceLookup records the result of looking up a resource, which may not
 // have existed.
 type resourceLookup struct {
 	typeURL, name string
@@ -67,22 +73,25 @@ type resourceLookup struct {
 	raw           []byte
 }
 
-// A targetInput records the result of looking up an internal listener by name.
+// A listenerLookup records the result of looking up an internal listener by
+// name.
 type listenerLookup struct {
 	listenerName string
 	internalListenerTarget
 }
 
-// A listenerTarget describes how an internal listener handles a connection:
-// internal selects a filter chain, and forwarder forwards it into a tunnel.
-// Both are nil if the listener does not exist.
+// An internalListenerTarget describes how an internal listener handles a
+// connection. Its chainSelector field is set if the listener selects a filter
+// chain, and its forwarder field if the listener forwards the connection into a
+// tunnel. Both are nil if the listener does not exist.
 type internalListenerTarget struct {
 	chainSelector *compiled.InternalListener
 	forwarder     *tunnelForwarder
 }
 
-// An inputReader looks up resources and internal listeners for a part, and
-// records each lookup as one of the part's inputs.
+// A dependencyRecorder looks up xDS resources and internal listeners for the
+// filter chain or cluster that is being compiled, and records each lookup in
+// its inputs field.
 type dependencyRecorder struct {
 	*resourceGraph
 	inputs compileInputs
@@ -105,9 +114,9 @@ func (r *dependencyRecorder) lookupListener(listener string) internalListenerTar
 	return inputs.internalListenerTarget
 }
 
-// inputsUnchanged reports whether every lookup in in would still return the
-// same result. It also points in at the bytes of the newest resources, so that
-// older copies can be freed.
+// inputsUnchanged reports whether every lookup recorded in inputs would still
+// return the same result. It also updates inputs to refer to the bytes of the
+// newest resources, so that older copies can be freed.
 func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
@@ -121,8 +130,8 @@ func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
 		g.listenerTargetsUnchanged(inputs)
 }
 
-// targetsUnchanged reports whether the internal listeners recorded in in still
-// have the same targets.
+// listenerTargetsUnchanged reports whether the internal listeners recorded in
+// inputs still have the same targets.
 func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileInputs) bool {
 	return !slices.ContainsFunc(inputs.listenerLookups, func(prev listenerLookup) bool {
 		return g.listenerTargets[prev.listenerName] != prev.internalListenerTarget

@@ -63,8 +63,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	}
 }
 
-// checkFaultsComplete verifies that [Compiler.Faults], which skips most parts,
-// includes every fault of the full report.
+// checkFaultsComplete verifies that [Compiler.FaultReport], which skips most
+// parts, includes every fault of the full report.
 func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()

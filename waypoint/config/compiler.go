@@ -63,10 +63,10 @@ type Compiler struct {
 	fieldCounter *fieldCounter
 	cycles       routingCycleState
 	latestConfig *compiled.Config
-	// report and faults describe the latest Config. They are computed on first
-	// use.
+	// report and faultReport describe the latest Config. They are computed on
+	// first use.
 	report, faultReport *Report
-	// touchedClusters names the clusters that the last compilation may have
+	// changedClusterNames names the clusters that the last compilation may have
 	// changed.
 	changedClusterNames []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
@@ -83,8 +83,8 @@ func New(o Options) *Compiler {
 	}
 }
 
-// Changes maps a type URL to the names of the resources that were added,
-// changed or removed.
+// ResourceChanges maps a type URL to the names of the resources that were
+// added, changed or removed.
 type ResourceChanges map[string][]string
 
 // Len returns the total number of names of all types.
@@ -135,9 +135,9 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 	return p
 }
 
-// TouchedClusters returns the names of the clusters that the last compilation
-// may have added, changed or removed. All other clusters are the same as in the
-// previous Config.
+// PossiblyChangedClusters returns the names of the clusters that the last
+// compilation may have added, changed or removed. All other clusters are the
+// same as in the previous Config.
 func (c *Compiler) PossiblyChangedClusters() []string { return c.changedClusterNames }
 
 // A resourceGraph holds the state of one compilation: the resources, which
@@ -174,7 +174,7 @@ func (g *resourceGraph) compileListeners() {
 }
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
-// that changed can affect.
+// that the resources listed in the argument changed can affect.
 func (g *resourceGraph) compileClusters(changed ResourceChanges) map[string]*compiled.Cluster {
 	g.changedClusterNames = slices.Collect(maps.Keys(g.affectedClusters(changed)))
 	if len(g.changedClusterNames) == 0 {

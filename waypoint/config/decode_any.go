@@ -39,12 +39,13 @@ type decodedAny struct {
 	Message proto.Message
 }
 
-// An anyDecoder decodes each Any only once while a part is compiled, so that
-// the compiler and the field counter see the same messages.
+// An anyDecoder decodes each protobuf Any only once while a filter chain,
+// listener or cluster is compiled, so that the compiler and the field counter
+// see the same messages.
 type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// skipCounting holds the Anys that the field counter must skip, because
-	// their content is counted separately.
+	// skippedInFieldCount holds the Anys that the field counter must skip,
+	// because their content is counted separately.
 	skippedInFieldCount map[*anypb.Any]bool
 }
 
@@ -52,11 +53,12 @@ func newAnyDecoder() *anyDecoder {
 	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skippedInFieldCount: map[*anypb.Any]bool{}}
 }
 
-// markCounted makes the field counter skip a.
+// skipInFieldCount makes the xDS field counter skip the given Any.
 func (d *anyDecoder) skipInFieldCount(a *anypb.Any) { d.skippedInFieldCount[a] = true }
 
-// unpack decodes a, unwrapping a TypedStruct, and caches the result. A type
-// that is not linked in is not an error; the result's Message is nil.
+// unpack decodes the given Any, unwrapping a TypedStruct, and caches the
+// result. A type that is not linked in is not an error; the result's Message is
+// nil.
 func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 	if a == nil {
 		return decodedAny{}, nil
@@ -119,11 +121,11 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 	return e, nil
 }
 
-// typeName returns the message name of a type URL.
+// messageNameFromURL returns the message name of a type URL.
 func messageNameFromURL(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// decodeAs decodes a, which must contain a T. If a is nil, it returns want,
-// which should be an empty message.
+// decodeAs decodes the given Any, which must contain a T. If the Any is nil, it
+// returns the argument want, which should be an empty message.
 func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil

@@ -23,19 +23,19 @@
 //   - compiler.go compiles listeners and then clusters.
 //   - listener.go compiles a socket listener or an internal listener, with
 //     listenerfilter.go, chainmatcher.go and ipmatcher.go.
-//   - chain.go compiles a filter chain and its network filters. HTTP chains
-//     continue in hcm_shared.go, hcm.go and httpfilter.go. Package route
+//   - filter_chain.go compiles a filter chain and its network filters. HTTP
+//     chains continue in hcm_shared.go, hcm.go and httpfilter.go. Package route
 //     compiles the routes.
-//   - cluster.go compiles a cluster, with resilience.go, lbpolicy.go,
-//     upstream.go and transport.go.
+//   - cluster.go compiles a cluster, with breakers_and_outliers.go,
+//     lbpolicy.go, upstream_http_options.go and transport_socket.go.
 //   - endpoint.go compiles a cluster's endpoints and their hops.
-//   - forwarder.go compiles a tunnel forwarder, with forwarder_hops.go and
-//     formatstring.go.
+//   - tunnel_forwarder.go compiles a tunnel forwarder, with
+//     tunnel_forwarder_hops.go and formatstring.go.
 //
 // Other files apply to all of these stages:
-//   - cache.go records the inputs of each compiled part, so that the cost of a
-//     push is proportional to the change. previndex.go finds the previous parts
-//     of a listener.
+//   - compile_cache.go records the inputs of each compiled part, so that the
+//     cost of a push is proportional to the change. previous_version_index.go
+//     finds the previous parts of a listener.
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
 //   - fieldusage.go counts the fields that are set, and report.go builds the

@@ -252,8 +252,9 @@ func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.Ori
 	}, nil
 }
 
-// checkSocketAddress returns an error if a cannot be dialed. Host names are
-// accepted only if allowNames is true, as it is for DNS clusters.
+// checkSocketAddress returns an error if the given address cannot be dialed.
+// Host names are accepted only if allowNames is true, as it is for DNS
+// clusters.
 func checkSocketAddress(a *corev3.SocketAddress, allowNames bool) error {
 	switch {
 	case a.GetProtocol() != corev3.SocketAddress_TCP:

@@ -112,8 +112,8 @@ func resourceName(m proto.Message) string {
 	return m.ProtoReflect().Get(fd).String()
 }
 
-// loadSamples returns the resources in testdata, which were captured from a
-// real istiod.
+// loadSampleResources returns the resources in testdata, which were captured
+// from a real istiod.
 func loadSampleResources(t testing.TB) Resources {
 	t.Helper()
 	var res Resources
@@ -153,9 +153,9 @@ func addYAMLResources(res *Resources, text string) error {
 	return nil
 }
 
-// trialCount returns the number of random cases to run: n, or a tenth of n with
-// -short. Short mode is used with the race detector, which makes each case ten
-// times slower and finds no races in single-goroutine tests.
+// randomCaseCount returns the number of random cases to run: n, or a tenth of n
+// with -short. Short mode is used with the race detector, which makes each case
+// ten times slower and finds no races in single-goroutine tests.
 func randomCaseCount(n int) int {
 	if testing.Short() {
 		return n / 10

@@ -20,7 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// classCounts holds the number of fields in each support class.
+// supportClassCounts holds the number of fields in each support class.
 type supportClassCounts [xdsfields.FailClosed + 1]int
 
 // A fieldCounter classifies and counts the fields that are set in xDS messages.
@@ -31,8 +31,8 @@ type fieldCounter struct {
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
 	rulesByPath  map[string]*xdsfields.Rule
-	// sharedUsage interns the results that have no unsupported fields, by their
-	// counts.
+	// internedUsage interns the results that have no unsupported fields, by
+	// their counts.
 	internedUsage map[supportClassCounts]*fieldUsage
 }
 
@@ -51,8 +51,8 @@ type fieldUsage struct {
 	unsupported []unsupportedFieldUse
 }
 
-// A fieldOccurrence records how often an unsupported field is set, and one of
-// its values.
+// A unsupportedFieldUse records how often an unsupported field is set, and one
+// of its values.
 type unsupportedFieldUse struct {
 	*xdsfields.Rule
 	count        int
@@ -76,7 +76,7 @@ func failClosedError(ts ...*fieldUsage) error {
 	return errors.Join(errs...)
 }
 
-// sumUsage returns the combined field usage of several parts.
+// sumFieldUsage returns the combined field usage of several parts.
 func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
 	out := &fieldUsage{}
 	found := map[*xdsfields.Rule]int{}
@@ -252,8 +252,9 @@ func (w *fieldWalker) walkAny(a *anypb.Any) {
 // which some value differs for each connection.
 const perConnectionVariant = "(per connection)"
 
-// listVariant returns the pseudo-value under which fields.txt classifies a
-// repeated field of m, or "" if the field's default rule applies.
+// repeatedFieldVariant returns the label, such as "(per connection)", that
+// selects a special rule in the field support table (fields.txt) for a repeated
+// field of m. It returns "" if the field's default rule applies.
 func repeatedFieldVariant(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {
@@ -302,9 +303,9 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 // maxExampleLen limits the length, in bytes, of an example value in a report.
 const maxExampleLen = 60
 
-// formatExample formats v as an example value for the report. It hides strings
-// in messages that may carry secrets: TLS material, Wasm environments, data
-// sources and added headers.
+// formatExampleValue formats v as an example value for the report. It hides
+// strings in messages that may carry secrets: TLS material, Wasm environments,
+// data sources and added headers.
 func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind {
 		m := strings.ToLower(string(fd.ContainingMessage().FullName()))

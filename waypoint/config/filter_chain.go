@@ -30,7 +30,7 @@ type compiledChain struct {
 	raw       []byte
 	inputs    compileInputs // the ECDS and RDS resources it uses
 	result    *compiled.Chain
-	hasFaults bool // see [partStatus.hasFaults]
+	hasFaults bool // see [resourcePartStatus.hasFaults]
 
 	name             string
 	tls              *compiled.ServerTLS
@@ -38,8 +38,8 @@ type compiledChain struct {
 	hasChainMatch    bool // filter_chain_match is set
 	failedValidation bool // rejected by a Checker
 	secrets          []SecretRef
-	// clusters lists the destination clusters that the chain's configuration
-	// names.
+	// clusterNames lists the destination clusters that the chain's
+	// configuration names.
 	clusterNames     []string
 	fieldUsage       []*fieldUsage
 	notes            []string
@@ -66,13 +66,14 @@ type chainCompiler struct {
 	// for compiling per-route configuration.
 	filterTypes map[string]string
 	// disabledFilters names the filters that run only where a route enables
-	// them. toggledFilters names the filters that some route enables or
+	// them. routeToggledFilters names the filters that some route enables or
 	// disables.
 	disabledFilters     []string
 	routeToggledFilters map[string]bool
-	// planEntries has one element for each compiled HTTP filter.
+	// recheckPlanEntries has one element for each compiled HTTP filter.
 	recheckPlanEntries []recheckPlanEntry
-	// perRouteNames holds the names of the filters that a route configures.
+	// perRouteFilterNames holds the names of the filters that a route
+	// configures.
 	perRouteFilterNames map[string]bool
 }
 
@@ -134,7 +135,7 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 // connection.
 func (c *compiledChain) failClosed(err error) {
 	c.result.ConfigErr, c.result.TCP, c.result.NetworkFilters, c.result.NetworkPlan = err, nil, nil, nil
-	// The manager is this chain's own copy; see [chainCompiler.compileManager].
+	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
 	if h := c.result.HTTP; h != nil {
 		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil
 	}
@@ -162,7 +163,7 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	}
 }
 
-// checkMetadataReaders fails the chain if a filter depends on the dynamic
+// checkProtocolMetadataUse fails the chain if a filter depends on the dynamic
 // metadata of a protocol filter. gowaypoint does not parse those protocols, so
 // a DENY rule on that metadata would never match.
 func (c *chainCompiler) checkProtocolMetadataUse(fs []*listenerv3.Filter) {
@@ -185,8 +186,9 @@ func (c *chainCompiler) checkProtocolMetadataUse(fs []*listenerv3.Filter) {
 	}
 }
 
-// compileFilter compiles the network filter f. where locates f in messages, and
-// last is true if f is the chain's last filter.
+// compileFilter compiles the network filter f. The argument where identifies f
+// in error messages, and the argument last is true if f is the chain's last
+// filter.
 func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
 	packed, err := c.resolveFilterConfig(f.GetName(), f.GetTypedConfig(), f.GetConfigDiscovery())
 	if err != nil {

@@ -102,8 +102,8 @@ var knownFilterStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
 }
 
-// A forwardContext holds the data that Envoy would attach to a connection to an
-// internal listener.
+// A forwarderContext holds the data that Envoy would attach to a connection to
+// an internal listener.
 type forwarderContext struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata

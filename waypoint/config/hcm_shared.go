@@ -10,18 +10,19 @@ import (
 
 const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 
-// routeFields are the http_connection_manager fields that differ between
-// Services. istiod gives all Services on a port the same filters, tracing and
-// options, unless a policy targets one of them.
+// hcmRouteFieldNumbers are the http_connection_manager fields that differ
+// between Services. istiod gives all Services on a port the same filters,
+// tracing and options, unless a policy targets one of them.
 var hcmRouteFieldNumbers = fieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// sharedParts caches, by their serialized bytes, the parts that several chains
-// or clusters of one compilation have in common. Each compilation starts with
-// an empty cache, so the entries live only as long as the parts that use them.
+// sharedCompileCache caches, by their serialized bytes, the parts that several
+// chains or clusters of one compilation have in common. Each compilation starts
+// with an empty cache, so the entries live only as long as the parts that use
+// them.
 type sharedCompileCache struct {
-	// managers holds each distinct http_connection_manager, compiled without
-	// its routes. All chains with that manager share its filters, loggers and
-	// tracer.
+	// hcmCompilers holds each distinct http_connection_manager, compiled
+	// without its routes. All chains with that manager share its filters,
+	// loggers and tracer.
 	hcmCompilers map[string]*chainCompiler
 	clusters     map[string]*clusterBase
 	fieldSplitter
@@ -31,7 +32,7 @@ func newSharedCompileCache() *sharedCompileCache {
 	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
 }
 
-// compileManager compiles the serialized http_connection_manager raw into the
+// compileHCM compiles the serialized http_connection_manager raw into the
 // chain. The chain receives a copy of the shared manager with its own routes.
 func (c *chainCompiler) compileHCM(raw []byte) {
 	routeBytes, rest, err := c.dependencies.sharedCache.split(raw, hcmRouteFieldNumbers)
@@ -67,9 +68,9 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 	c.extraMessages = append(c.extraMessages, routes)
 }
 
-// compileSharedManager compiles a serialized http_connection_manager that has
-// no routes. It returns a new chainCompiler that holds the result along with
-// its errors, notes and field usage.
+// compileSharedHCM compiles a serialized http_connection_manager that has no
+// routes. It returns a new chainCompiler that holds the result along with its
+// errors, notes and field usage.
 func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 	x := &chainCompiler{
 		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: c.dependencies.resourceGraph},

@@ -17,7 +17,7 @@ const typeIPMatcher = "xds.type.matcher.v3.IPMatcher"
 
 var rangeMatchersFieldNumber = fieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
 
-// A compiledRange is one compiled range matcher of an IPMatcher. istiod sends
+// A compiledIPRange is one compiled range matcher of an IPMatcher. istiod sends
 // one for each Service.
 type compiledIPRange struct {
 	// raw is the cache key. Computing a digest of each range instead would take
@@ -59,8 +59,9 @@ func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
 	return proto.Marshal(ips)
 }
 
-// compileIPMatcher compiles the IPMatcher in packed one range at a time, and
-// returns all of its prefixes. It also counts the matcher's fields.
+// compileIPMatcher compiles the IPMatcher in the given Any one range at a time,
+// and returns all of its prefixes. It also counts the matcher's xDS fields for
+// the unsupported-configuration report.
 func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, error) {
 	raw, err := m.rawIPMatcher(packed)
 	if err != nil {
@@ -145,9 +146,9 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	return r
 }
 
-// buildExactTable is the fast path of [buildAddressTable] for single addresses,
-// which istiod sends for Services. It returns nil if all contains a wider
-// prefix or a duplicate address.
+// buildExactAddressTable is the fast path of [buildAddressTable] for single
+// addresses, which istiod sends for Services. It returns nil if prefixMatches
+// contains a wider prefix or a duplicate address.
 func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	out := compiled.NewAddressTable(len(prefixMatches))
 	for _, r := range prefixMatches {
@@ -158,9 +159,9 @@ func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.Port
 	return out
 }
 
-// buildAddressTable builds the address table for the prefixes in all. The match
-// of each prefix falls back to the matches of the shorter, non-exclusive
-// prefixes that contain it, and finally to fallback.
+// buildAddressTable builds the address table for prefixMatches. The match of
+// each prefix falls back to the matches of the shorter, non-exclusive prefixes
+// that contain it, and finally to the argument fallback.
 func buildAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out

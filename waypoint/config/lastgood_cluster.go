@@ -30,8 +30,8 @@ import (
 // (initial_fetch_timeout).
 const secretWaitTimeout = 15 * time.Second
 
-// lastGoodState records why a cluster uses its last good version instead of the
-// newest one.
+// lastGoodClusterState records why a cluster uses its last good version instead
+// of the newest one.
 type lastGoodClusterState struct {
 	reason        error
 	activeSecrets []SecretRef // needed by the active version
@@ -49,9 +49,9 @@ func (h *lastGoodClusterState) isExpired() bool {
 	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
 }
 
-// selectClusterVersion returns the version of a cluster to activate. That is
+// selectClusterVersion returns the version of a cluster to activate. It returns
 // the newest version b, unless b is unsupported or lacks secrets and the
-// previous version last is usable.
+// cluster's previous version is usable.
 func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterBase {
 	if previous.template.ConfigErr != nil || g.disableLastGood {
 		return b
@@ -90,8 +90,8 @@ func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterB
 	return &out
 }
 
-// adoptSecurity replaces the upstream security settings of b with those of
-// newest. It returns false if the settings of newest could not be compiled.
+// adoptSecuritySettings replaces the upstream security settings of b with those
+// of newest. It returns false if the settings of newest could not be compiled.
 func (b *clusterBase) adoptSecuritySettings(newest *clusterBase) bool {
 	if newest.securitySettingsUnknown {
 		return false
@@ -111,7 +111,7 @@ func (b *clusterBase) adoptSecuritySettings(newest *clusterBase) bool {
 	return true
 }
 
-// securityKey returns a string that is equal for clusters with the same
+// securitySettingsKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
 func (b *clusterBase) securitySettingsKey() string {
@@ -169,8 +169,8 @@ func (g *resourceGraph) isSecretWaitOver(b *clusterBase) bool {
 		(b.lastGood.isExpired() || g.checkSecrets(b.lastGood.awaitedSecrets) == nil)
 }
 
-// NextDeadline returns when the next wait of a cluster for its secrets, or of a
-// warming chain, times out. The caller must compile again at that time. It
+// NextWaitDeadline returns when the next wait of a cluster for its secrets, or
+// of a warming chain, times out. The caller must compile again at that time. It
 // returns the zero time if nothing is waiting.
 func (c *Compiler) NextWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline

@@ -34,9 +34,9 @@ import (
 // A cluster keeps its previous version while its newest version is unsupported.
 // See lastgood_cluster.go.
 
-// finishChain completes the newly compiled chain ch: it falls back to the last
-// valid routes if necessary, and starts warming. last is the previous version
-// of the chain, or nil.
+// finishChain completes the newly compiled filter chain ch: it falls back to
+// the last valid routes if necessary, and starts warming. The argument last is
+// the previous version of the chain, or nil.
 func (g *resourceGraph) finishChain(ch, last *compiledChain) {
 	if last != nil {
 		if ch.failedValidation {
@@ -59,8 +59,9 @@ type lastGoodRoutes struct {
 	reason error
 }
 
-// applyLastGoodRoutes recompiles the invalid chain ch with its last valid
-// routes, if that is safe. last is the previous chain with the same name.
+// applyLastGoodRoutes recompiles the invalid filter chain ch with its last
+// valid routes, if that is safe. The argument last is the previous chain with
+// the same name.
 func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 	good := last.lastGoodRoutes.routeConfig()
 	if !last.failedValidation {
@@ -100,7 +101,7 @@ func (h *lastGoodRoutes) routeConfig() *routev3.RouteConfiguration {
 	return h.config
 }
 
-// decodeChainManager decodes a serialized filter chain and its terminal
+// decodeChainAndHCM decodes a serialized filter chain and its terminal
 // http_connection_manager. It returns nil, nil if the chain has no such filter.
 func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnectionManager) {
 	fc, err := decodeChain(chain)
@@ -114,10 +115,11 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 	return fc, m
 }
 
-// revertInvalidRoutes returns new without its invalid routes. A route that
-// exists in old gets its previous match back, and a new invalid route is
-// dropped if it could not deny a request. It returns nil unless the result
-// differs from old only by added direct responses.
+// revertInvalidRoutes returns the new route configuration without its invalid
+// routes. An invalid route that exists in the old configuration gets its
+// previous match back. An invalid route that was added is dropped if it could
+// not deny a request. The function returns nil unless the result differs from
+// the old configuration only by added direct responses.
 func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
@@ -153,7 +155,7 @@ func onlyMatchDiffers(a, b *routev3.Route) bool {
 	return proto.Equal(a, b)
 }
 
-// canNeverDeny reports whether r only forwards requests. Such a route has no
+// routeCannotDeny reports whether r only forwards requests. Such a route has no
 // rate limit, no per-filter configuration and no field that fails closed.
 func (g *resourceGraph) routeCannotDeny(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {

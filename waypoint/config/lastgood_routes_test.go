@@ -31,7 +31,7 @@ func newPushSimulator(t *testing.T) *pushSimulator {
 	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSampleResources(t)}
 }
 
-// editManager applies change to the connection manager of the named chain of
+// editHCM applies change to the connection manager of the named chain of
 // main_internal.
 func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()

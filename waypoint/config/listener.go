@@ -24,9 +24,9 @@ type compiledListener struct {
 	chains       []*compiledChain
 	faultyChains []*compiledChain // the chains whose hasFaults is true
 
-	// socket is set for a listener with an address, and internal for a listener
-	// that selects chains for tunnels. Both are set if the Listener could not
-	// be decoded.
+	// socketListener is set for a listener with an address, and internal for a
+	// listener that selects chains for tunnels. Both are set if the Listener
+	// could not be decoded.
 	socketListener   *compiled.Listener
 	internalListener *compiled.InternalListener
 	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
@@ -94,8 +94,9 @@ type listenerCompiler struct {
 	result, previous *compiledListener
 }
 
-// tryCompileForwarder compiles the listener as a tunnel forwarder whose only
-// chain is chain. It returns false if the listener is not a tunnel forwarder.
+// tryCompileForwarder compiles the listener, which has only the given filter
+// chain, as a tunnel forwarder. It returns false if the listener is not a
+// tunnel forwarder.
 func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 	fc, err := decodeChain(chain.message())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {

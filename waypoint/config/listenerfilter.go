@@ -83,8 +83,9 @@ func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compile
 	return out, nil
 }
 
-// evalPortPredicate reports whether p is true for port. If edges is non-nil, it
-// also appends the boundaries of all port ranges in p to edges.
+// evalPortPredicate reports whether the predicate p is true for the given port.
+// If the argument edges is non-nil, it also appends the boundaries of all port
+// ranges in p to that slice.
 func evalPortPredicate(p *listenerv3.ListenerFilterChainMatchPredicate, port int32, edges *[]int32) (bool, error) {
 	count := func(rules []*listenerv3.ListenerFilterChainMatchPredicate) (n int, err error) {
 		for _, r := range rules {

@@ -18,7 +18,8 @@ import (
 // all of it when one endpoint changes. A large assignment is therefore split
 // into serialized endpoints, and only new endpoints are decoded.
 
-// largeAssignmentBytes is the size from which splitting an assignment pays off,
+// largeAssignmentBytes is the size from which the endpoints of a
+// ClusterLoadAssignment are decoded and cached one by one. That pays off from
 // about 25 endpoints. A test raises it to compare the two code paths.
 var largeAssignmentBytes = 8 << 10
 
@@ -29,7 +30,7 @@ var (
 	lbEndpointDescriptor   = (&endpointv3.LbEndpoint{}).ProtoReflect().Descriptor()
 )
 
-// A lazyAssignment is a ClusterLoadAssignment whose endpoints have not been
+// A lazyLoadAssignment is a ClusterLoadAssignment whose endpoints have not been
 // decoded. In the embedded message, each locality that has endpoints holds one
 // empty placeholder instead.
 type lazyLoadAssignment struct {
@@ -37,7 +38,7 @@ type lazyLoadAssignment struct {
 	endpoints []rawEndpoint
 }
 
-// A rawEndpoint is a serialized LbEndpoint of a [lazyAssignment].
+// A rawEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
 type rawEndpoint struct {
 	raw           []byte
 	localityIndex int
@@ -114,7 +115,8 @@ func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []b
 	return out
 }
 
-// sortSpans sorts the adjacent byte ranges of b that parts lists, in place.
+// sortByteRanges sorts adjacent byte ranges of b in place. The argument parts
+// lists the ranges.
 func sortByteRanges(b []byte, parts [][2]int) {
 	from := parts[0][0]
 	var memory [1024]byte
@@ -127,9 +129,9 @@ func sortByteRanges(b []byte, parts [][2]int) {
 	}
 }
 
-// takeAssignment returns the resource as a [lazyAssignment] for the compiler.
-// The first call takes over the one that a Checker produced, if any. Later
-// calls split the resource again, as with [Resource.takeListener].
+// takeAssignment returns the resource as a [lazyLoadAssignment] for the
+// compiler. The first call takes over the value that a Checker produced, if
+// any. Later calls split the resource again, as with [Resource.takeListener].
 func (r Resource) takeAssignment() (*lazyLoadAssignment, error) {
 	if r.splitAssignment != nil && r.splitAssignment.endpoints != nil {
 		a := *r.splitAssignment
@@ -181,11 +183,11 @@ type compiledEndpoint struct {
 	fieldUsage *fieldUsage
 }
 
-// compileLargeAssignment fills out with the endpoints of a, as
-// [clusterBase.compileEndpoints] does for a small assignment. It reuses the
-// endpoints of the previous assignment if the cluster and the internal
-// listeners they refer to are unchanged. It returns the field usage of the
-// whole assignment.
+// compileLargeAssignment fills the cluster out with the endpoints of a large
+// ClusterLoadAssignment, as [clusterBase.compileEndpoints] does for a small
+// one. It reuses the endpoints of the previous assignment if the cluster and
+// the internal listeners they refer to are unchanged. It returns the xDS field
+// usage of the whole assignment.
 func (g *resourceGraph) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
 ) (*fieldUsage, error) {

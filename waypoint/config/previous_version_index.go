@@ -2,11 +2,11 @@ package config
 
 import "slices"
 
-// A prevIndex finds the parts of a resource's previous version by key: filter
-// chains by name, and IP ranges by their bytes. There may be 10,000 parts, and
-// a push usually preserves their order. Each lookup therefore tries the
-// position after the previous hit first, and a map is built only if that fails
-// often.
+// A prevVersionIndex finds the parts of a resource's previous version by key:
+// filter chains by name, and IP ranges by their bytes. There may be 10,000
+// parts, and a push usually preserves their order. Each lookup therefore tries
+// the position after the previous hit first, and a map is built only if that
+// fails often.
 type prevVersionIndex[T any] struct {
 	elements      []*T
 	keyOf         func(*T) string

@@ -16,8 +16,8 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 )
 
-// A filterRole specifies how a change to a filter affects in-flight requests.
-// See package recheck.
+// A filterRecheckRole specifies how a change to a filter affects in-flight
+// requests. See package recheck.
 type filterRecheckRole uint8
 
 const (
@@ -34,7 +34,8 @@ const (
 	rolePassive
 )
 
-// roleOf returns the role of a filter by the type of its configuration.
+// recheckRoleForType returns the role of a filter by the type of its
+// configuration.
 func recheckRoleForType(configType string) filterRecheckRole {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
@@ -69,14 +70,16 @@ func recheckRoleForType(configType string) filterRecheckRole {
 	return roleGuard
 }
 
-// A planEntry is a compiled filter as a [recheck.Plan] sees it.
+// A recheckPlanEntry describes one compiled filter for a [recheck.FilterPlan],
+// which determines how a configuration change affects in-flight requests.
 type recheckPlanEntry struct {
 	key    recheck.FilterConfigKey
 	role   filterRecheckRole
 	policy filter.Policy // nil unless the filter can be evaluated again
 }
 
-// newPlanEntry describes the filter f, which was compiled from e. packed is the
+// newRecheckPlanEntry returns the recheck plan entry for the filter f, which
+// was compiled from the decoded configuration e. The argument packed is the
 // serialized form of e.
 func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntry {
 	entry := recheckPlanEntry{role: recheckRoleForType(e.Type)}
@@ -104,7 +107,9 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 	return entry
 }
 
-// addTo appends the filter to a plan and reports whether it is a stage.
+// addToPlan appends the filter to the recheck plan p. It reports whether the
+// filter is a stage of the plan, that is, whether its role is guard or
+// transformer rather than passive.
 func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	if e.policy != nil {
 		p.AddPolicy(e.key, e.policy)
@@ -119,8 +124,9 @@ func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	return e.role != rolePassive
 }
 
-// planRoutes rebuilds the recheck plan of h if routes configure or disable one
-// of its filters. It must run before applyRouteToggles replaces the filters.
+// addRoutesToRecheckPlan rebuilds the recheck plan of h if routes configure or
+// disable one of its filters. It must run before applyRouteToggles replaces the
+// filters.
 //
 // No route is matched after a push, so the per-route configuration of a filter
 // counts as part of the filter's own. An RBAC filter that depends on the route
@@ -146,7 +152,7 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 	}
 }
 
-// keyWithRoutes extends the key of the named filter with its per-route
+// recheckKeyWithRoutes extends the key of the named filter with its per-route
 // configuration, and with the conditions under which that applies. Routes that
 // do not mention the filter leave the key unchanged.
 func recheckKeyWithRoutes(

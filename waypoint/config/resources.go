@@ -34,7 +34,7 @@ type Resource struct {
 	splitAssignment *lazyLoadAssignment  // set by a Checker for a large assignment
 }
 
-// rawParts returns the serialized message as one or more slices, each of which
+// rawChunks returns the serialized message as one or more slices, each of which
 // contains whole fields.
 func (r Resource) rawChunks() [][]byte {
 	if r.RawFields != nil {
@@ -96,11 +96,11 @@ func equalBytes(a, b []byte) bool {
 // sameMemory reports whether a and b are the same non-empty region of memory.
 func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
-// equalParts reports whether two serialized messages are split in the same way
-// and have equal parts.
+// equalChunks reports whether two serialized messages are split into chunks in
+// the same way and all chunks are equal.
 func equalChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
-// decodeResource unmarshals r into the message into, and returns that message.
+// decodeResource unmarshals r into the given message, and returns that message.
 func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	if err := proto.Unmarshal(r.Raw, into); err != nil {
 		return into, fmt.Errorf("not a valid %s: %w", into.ProtoReflect().Descriptor().FullName(), err)

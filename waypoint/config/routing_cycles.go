@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// cycleState records the clusters through which a tunnel would return to an
-// internal listener that it has already passed.
+// routingCycleState records the clusters through which a tunnel would return to
+// an internal listener that it has already passed.
 type routingCycleState struct {
 	// internalClusters holds the clusters whose endpoint is a chain-selecting
 	// internal listener. Only these can be on a cycle.
@@ -21,8 +21,8 @@ type routingCycleState struct {
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
 
-// breakCycles replaces each cluster of p that is on a routing cycle with a
-// version that fails closed.
+// breakRoutingCycles replaces each cluster of p that is on a routing cycle with
+// a version that fails closed.
 func (g *resourceGraph) breakRoutingCycles(p *compiled.Config) {
 	if !maps.Equal(g.internalClusters, g.cycles.internalClusters) {
 		g.findRoutingCycles(p)
@@ -64,8 +64,9 @@ func (g *resourceGraph) findRoutingCycles(p *compiled.Config) {
 	}
 }
 
-// canReach reports whether a tunnel at the internal listener at can reach the
-// listener to by following at least one edge of next.
+// canReachListener reports whether a tunnel at the internal listener source can
+// reach the listener in the second argument, in at least one step. successors
+// maps each listener to the listeners that it routes to.
 func canReachListener(
 	source, to *compiled.InternalListener, successors map[*compiled.InternalListener][]*compiled.InternalListener,
 	seen map[*compiled.InternalListener]bool,

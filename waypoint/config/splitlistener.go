@@ -9,7 +9,8 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// filterChainsField is the protobuf field number of Listener.filter_chains.
+// filterChainsFieldNumber is the protobuf field number of
+// Listener.filter_chains.
 var filterChainsFieldNumber = fieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
 // A rawChain is one serialized filter chain within a serialized listener.
@@ -59,7 +60,7 @@ func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []ra
 	return l, chains, nil
 }
 
-// chainNameField is the protobuf field number of FilterChain.name.
+// chainNameFieldNumber is the protobuf field number of FilterChain.name.
 var chainNameFieldNumber = fieldNumbers(&listenerv3.FilterChain{}, "name")[0]
 
 // chainName returns the name of the serialized filter chain raw without
@@ -81,8 +82,8 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 	return c, nil
 }
 
-// listenerParts is a listener as a Checker has split it. The compiler, and the
-// Checker for the next version, use it to avoid splitting again.
+// splitListenerResult is a listener as a Checker has split it. The compiler,
+// and the Checker for the next version, use it to avoid splitting again.
 type splitListenerResult struct {
 	listener *listenerv3.Listener // without chains; nil once compiled
 	chains   []rawChain

@@ -154,7 +154,8 @@ func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
 	return out
 }
 
-// A socketMatch is one compiled entry of Cluster.transport_socket_matches.
+// A transportSocketMatch is one compiled entry of
+// Cluster.transport_socket_matches.
 type transportSocketMatch struct {
 	name     string
 	criteria map[string]string

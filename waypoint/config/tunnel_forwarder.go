@@ -88,8 +88,8 @@ func (d *anyDecoder) compileForwarder(
 	return p
 }
 
-// typePeerMetadata is the type of the network filter that stores the proxy's
-// baggage in filter state, for use in a CONNECT header.
+// peerMetadataFilterType is the type of the network filter that stores the
+// proxy's baggage in filter state, for use in a CONNECT header.
 const peerMetadataFilterType = "envoy.extensions.network_filters.peer_metadata.Config"
 
 func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
@@ -156,10 +156,10 @@ func (g *resourceGraph) resolveInternalListeners() {
 	}
 }
 
-// resolveForwarder returns the named tunnel forwarder with its destination
-// cluster, and any forwarders behind it, resolved. It returns the same pointer
-// as in the previous compilation if nothing has changed. visiting lists the
-// listeners already traversed, to detect loops.
+// resolveForwarder returns the named tunnel forwarder after resolving its
+// destination cluster and any forwarders behind that cluster. It returns the
+// same pointer as in the previous compilation if nothing has changed. The
+// argument visiting lists the listeners already traversed, to detect loops.
 func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)

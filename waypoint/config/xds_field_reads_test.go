@@ -71,10 +71,11 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 	}
 }
 
-// readerPackages returns the packages that may read a field whose location in
-// fields.txt is where. These are the named package and the packages of this
-// module that it imports. Fields that end up in the compiled configuration are
-// read by package config.
+// fieldReaderPackages returns the packages that may read an xDS field. The
+// argument where is the code location that fields.txt gives for the field. The
+// result holds the package named there and the packages of this module that it
+// imports. Fields that end up in the compiled configuration are read by package
+// config.
 func (l *packageIndex) fieldReaderPackages(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {

@@ -16,8 +16,9 @@ func IsAmbiguousStatus(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 
-// A notice is the log event for a response that came from the application. It
-// is not a failure, so it is not counted in waypoint_failures_total.
+// An appResponseEvent is the log event for a response that came from the
+// application. It is not a failure, so it is not counted in
+// waypoint_failures_total.
 type appResponseEvent struct{ entry *LogEntry }
 
 // LogLine implements [eventlog.Event].
@@ -32,7 +33,7 @@ func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "application responded with an error", out
 }
 
-// NoteApplicationResponse logs that the status of c.Record came from the
+// LogApplicationResponse logs that the status of c.Record came from the
 // application. It does nothing on a nil Log.
 func (l *Log) LogApplicationResponse(c *FailureCase) {
 	if l == nil {
@@ -49,7 +50,7 @@ func (l *Log) LogApplicationResponse(c *FailureCase) {
 	}
 }
 
-// ApplicationResponses returns the counts of [Log.NoteApplicationResponse] by
+// ApplicationResponses returns the counts of [Log.LogApplicationResponse] by
 // status and route, the latest first.
 func (l *Log) ApplicationResponses() []FailureCount {
 	all := []FailureCount{}

@@ -57,8 +57,8 @@ func (c *FailureCase) endpointTransport() (throughTunnel, withTLS bool) {
 	return throughTunnel, withTLS
 }
 
-// tlsCause classifies a TLS error as a name mismatch, another certificate
-// error, or a general handshake failure.
+// classifyTLSError classifies a TLS error as a name mismatch, another
+// certificate error, or a general handshake failure.
 func classifyTLSError(err error) failures.Cause {
 	switch v, ok := errors.AsType[*identity.VerifyError](err); {
 	case !ok:

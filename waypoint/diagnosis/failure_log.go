@@ -29,8 +29,8 @@ type Log struct {
 // recent example.
 type FailureCount struct {
 	LogEntry
-	// ID distinguishes groups that have the same cause and route but different
-	// reasons. It is stable for the life of the process.
+	// GroupID distinguishes groups that have the same cause and route but
+	// different reasons. It is stable for the life of the process.
 	GroupID  string    `json:"id"`
 	Count    uint64    `json:"count"`
 	LastSeen time.Time `json:"last"`
@@ -68,11 +68,12 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	}
 }
 
-// Run runs the underlying [eventlog.Log] until ctx is canceled. This also
-// writes the lines of its other users.
+// Run writes the queued lines of the underlying [eventlog.Log] until ctx is
+// canceled. This includes the lines of other components that share that event
+// log.
 func (l *Log) Run(ctx context.Context) error { return l.events.Run(ctx) }
 
-// Counts returns the number of failures so far for each cause.
+// CountsByCause returns the number of failures so far for each cause.
 func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
 	for i := range l.countsByCause {
 		counts[i] = l.countsByCause[i].Load()
@@ -80,8 +81,8 @@ func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
 	return counts
 }
 
-// All returns the groups of failures that have occurred, most recent first.
-// There are at most 500, plus one per cause.
+// FailureGroups returns the groups of failures that have occurred, most recent
+// first. There are at most 500, plus one per cause.
 func (l *Log) FailureGroups() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.events.Summaries() {
@@ -106,8 +107,8 @@ type LogEntry struct {
 	Host                string         `json:"host,omitempty"`
 	ClientIdentity      string         `json:"source,omitempty"`
 	Status              int            `json:"status,omitempty"`
-	// Flags describes the response flags in words, such as "no healthy upstream
-	// (UH)".
+	// ResponseFlags describes the response flags in words, such as "no healthy
+	// upstream (UH)".
 	ResponseFlags string `json:"flags,omitempty"`
 	// Service is the one that the client called. Backend is set if a route sent
 	// the request to a different Service.

@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// diagnoseProtocol checks whether the endpoint failed to respond because it
-// uses a different protocol than the name of its Service port declares, and
-// updates f accordingly.
+// diagnoseProtocolMismatch checks whether the endpoint failed to respond
+// because it uses a different protocol than the name of its Service port
+// declares, and updates f accordingly.
 func (c *FailureCase) diagnoseProtocolMismatch(f *failures.Failure) {
 	if c.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
@@ -39,7 +39,7 @@ func (c *FailureCase) diagnoseProtocolMismatch(f *failures.Failure) {
 	}
 }
 
-// HasResponded reports whether any endpoint of c has ever responded
+// HasClusterResponded reports whether any endpoint of c has ever responded
 // successfully to a request. If none has, the configured protocol may be wrong.
 // It returns true without checking for a cluster with more than
 // maxHostsInspected endpoints.

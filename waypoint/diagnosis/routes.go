@@ -11,8 +11,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// sourceObjectOf returns the Kubernetes object from which istiod generated the
-// resource with metadata m. It parses a path such as
+// kubeObjectFromMetadata returns the Kubernetes object from which istiod
+// generated the resource with metadata m. It parses a path such as
 // "/apis/networking.istio.io/v1/namespaces/shop/virtual-service/cart", and
 // returns false if m has none.
 func kubeObjectFromMetadata(m *corev3.Metadata) (failures.Object, bool) {
@@ -32,7 +32,7 @@ func istioConfigPath(m *corev3.Metadata) string {
 	return m.GetFilterMetadata()["istio"].GetFields()["config"].GetStringValue()
 }
 
-// routeSourceOf returns the Kubernetes object from which r was generated.
+// kubeObjectForRoute returns the Kubernetes object from which r was generated.
 // istiod converts Gateway API routes to synthetic VirtualServices, and only the
 // route's name, namespace.name.index, identifies the original HTTPRoute. If the
 // user named the rule, that name replaces it, and the HTTPRoute is unknown.
@@ -84,8 +84,9 @@ func (c *FailureCase) diagnoseNoRoute(f *failures.Failure) {
 	}
 }
 
-// timeoutFieldName translates setting, a timeout's name in a VirtualService, to
-// its field name in the object o that configures it.
+// timeoutFieldName returns the name of a timeout field in the Kubernetes object
+// o. The argument setting is the name that the same timeout has in a
+// VirtualService.
 func timeoutFieldName(o failures.Object, setting string) string {
 	virtualService := o.Kind == "VirtualService"
 	switch {

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// smallBody is a size that fits into the endpoint's initial flow-control
-	// window, so the endpoint cannot have slowed the upload down.
+	// smallBodyBytes is a size that fits into the endpoint's initial
+	// flow-control window, so the endpoint cannot have slowed the upload down.
 	smallBodyBytes = 64 << 10
 	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a
 	// reused connection any later has probably received the request.
 	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
-// attributeTime sets f.Phase if a request that timed out spent most of its time
-// before the endpoint had all of it. If the client gave up, the phase also
-// determines the cause.
+// diagnoseSlowPhase sets f.Phase if a request that timed out spent most of its
+// time before the endpoint had received the whole request. If the client
+// disconnected, the phase also determines the failure cause.
 func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
 	r := c.Record
 	if f.Session || f.Begun {

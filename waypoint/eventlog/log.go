@@ -2,7 +2,7 @@
 // rate-limits the output, so that the log stays short under any load, and it
 // never blocks a request on a write.
 //
-// Events are grouped by [Kind]. The first event of a kind is logged
+// Events are grouped by [EventKey]. The first event of a kind is logged
 // immediately. Later events are counted, and every ten seconds one line reports
 // a recent example with the count in the "times" attribute. Across all kinds,
 // at most two lines per second are written, with a burst of five. A cause or
@@ -27,16 +27,17 @@ const (
 	// newCauseBurst, because one configuration change can break many things in
 	// many ways.
 	linesPerSecond, repeatBurst, newCauseBurst = 2, 5, 20
-	// maxKinds limits the number of distinct kinds. maxReasons limits the
-	// number of reasons per cause and location, because clients can influence
-	// the reason.
+	// maxEventKeys limits the number of distinct kinds. maxReasonsPerCause
+	// limits the number of reasons per cause and location, because clients can
+	// influence the reason.
 	maxEventKeys, maxReasonsPerCause = 500, 10
-	// kindTTL is how long a kind is remembered after its last event.
+	// eventKeyTTL is how long a kind is remembered after its last event.
 	eventKeyTTL = time.Hour
 )
 
-// A Kind groups the events that are counted together. Reason is the only field
-// that may depend on text that a client chooses.
+// An EventKey identifies a kind of event: events with equal keys are counted
+// together. ReasonHash is the only field that may depend on text that a client
+// chooses.
 type EventKey struct {
 	Cause      string // the failure cause, or the policy
 	Location   string // cluster, filter chain or client identity
@@ -45,8 +46,9 @@ type EventKey struct {
 	ReasonHash uint64 // from [HashReason]; 0 if unused
 }
 
-// An Event is an example of its [Kind] that can be logged later. It must own
-// its strings and not refer to the memory of a request.
+// An Event is an example of one kind of event (see [EventKey]) that can be
+// logged later. It must own its strings and not refer to the memory of a
+// request.
 type Event interface {
 	// LogLine returns the level, message and attributes of the event's log
 	// line.
@@ -69,13 +71,13 @@ type Log struct {
 	lastSweep       time.Time
 }
 
-// A Counter counts the events of one [Kind].
+// A Counter counts the events of one [EventKey].
 type Counter struct {
 	log           *Log
 	key           EventKey
 	count         uint64
 	lastEventAt   time.Time
-	latestExample Event // returned by Log.All
+	latestExample Event // returned by Log.Summaries
 
 	countSinceLastLine int
 	pendingExample     Event      // for the next line
@@ -84,7 +86,7 @@ type Counter struct {
 	causeLoggedAt      *time.Time // shared by kinds with this cause and reason
 }
 
-// A Summary describes the events of one [Kind] that have occurred so far.
+// A Summary describes the events of one [EventKey] that have occurred so far.
 type Summary struct {
 	Key           EventKey
 	LatestExample Event
@@ -105,9 +107,9 @@ func New(log *slog.Logger) *Log {
 	}
 }
 
-// Count counts an event of kind k. If the next line for k still needs an
-// example, Count returns the kind's Counter, and the caller must pass the event
-// to [Counter.SetExample]. Otherwise it returns nil.
+// CountEvent counts one event with the key k. If the next log line for k still
+// needs an example event, CountEvent returns the key's Counter, and the caller
+// must pass the event to [Counter.SetExample]. Otherwise it returns nil.
 func (l *Log) CountEvent(k EventKey) *Counter {
 	now := time.Now()
 	l.mu.Lock()
@@ -123,8 +125,8 @@ func (l *Log) CountEvent(k EventKey) *Counter {
 	return t
 }
 
-// SetExample stores e as the example for the Counter's kind, and queues a line
-// for writing.
+// SetExample stores e as the example of the events that the Counter counts, and
+// queues a log line for writing.
 func (t *Counter) SetExample(e Event) {
 	l := t.log
 	l.mu.Lock()
@@ -138,8 +140,8 @@ func (t *Counter) SetExample(e Event) {
 }
 
 // counterLocked returns the Counter for k, creating it if necessary. If
-// maxKinds or maxReasons is reached, it returns the Counter of a more general
-// kind. The caller must hold l.mu.
+// maxEventKeys or maxReasonsPerCause is reached, it returns the Counter of a
+// more general key. The caller must hold l.mu.
 func (l *Log) counterLocked(k EventKey, now time.Time) *Counter {
 	if t := l.counters[k]; t != nil {
 		return t
@@ -168,8 +170,8 @@ func (l *Log) counterLocked(k EventKey, now time.Time) *Counter {
 	return t
 }
 
-// sweepLocked removes the kinds that have had no event for kindTTL. The caller
-// must hold l.mu.
+// sweepLocked removes the counters that have had no event for eventKeyTTL. The
+// caller must hold l.mu.
 func (l *Log) sweepLocked(now time.Time) {
 	l.lastSweep = now
 	maps.DeleteFunc(l.counters, func(_ EventKey, t *Counter) bool {
@@ -253,8 +255,8 @@ func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait 
 	return t, times, event, 0
 }
 
-// All returns a summary of each known kind, most recent first. There are at
-// most 500, plus one per cause.
+// Summaries returns a summary of the events for each known [EventKey], most
+// recent first. There are at most 500, plus one per cause.
 func (l *Log) Summaries() []Summary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -284,9 +286,9 @@ func (b *tokenBucket) take(now time.Time) bool {
 	return true
 }
 
-// HashReason returns a hash of sentence that ignores digits and quoted strings.
-// Messages that differ only in times, addresses or client input therefore have
-// the same hash.
+// HashReason returns a hash of the given message that ignores digits and quoted
+// strings. Messages that differ only in times, addresses or client input
+// therefore have the same hash.
 func HashReason(sentence string) uint64 {
 	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
 	sum, quoted := uint64(offset), false

@@ -27,7 +27,7 @@ type bodyFilterChain struct {
 	complete       bool           // the whole body has been read
 	filterFailed   bool           // a body filter returned an error
 	trailer        *header.Fields // after filtering; nil if there are none
-	reservedBytes  int64          // reserved from Env.Budget
+	reservedBytes  int64          // reserved from Env.MemoryBudget
 
 	sizeDelta int64         // net bytes that filters have added
 	readErr   error         // error from reading ahead in a response
@@ -42,8 +42,9 @@ type bodyReader interface {
 	Trailer() *header.Fields
 }
 
-// runFilters passes chunk through the body filters, starting at index from, and
-// returns their output. trailers is nil except for the last chunk.
+// runFilters passes chunk through the body filters, starting with the filter at
+// the given index, and returns their output. The argument trailers is nil
+// except for the last chunk.
 func (p *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fields) (_ []byte, err error) {
 	received := len(chunk)
 	for _, b := range p.filters[from:] {
@@ -73,7 +74,8 @@ func (p *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (
 	return chunk, err
 }
 
-// maxFilterChunk is the size of the largest chunk that a body filter receives.
+// maxFilterChunkBytes is the size of the largest chunk that a body filter
+// receives.
 const maxFilterChunkBytes = message.LargeChunkSize
 
 // maxChunkSize returns how many bytes of the body may be read at once. There is
@@ -143,7 +145,7 @@ func (p *bodyFilterChain) filterBuffered() error {
 	return nil
 }
 
-// initialBufferSize is the initial capacity of the buffer for a body that a
+// initialBodyBufferSize is the initial capacity of the buffer for a body that a
 // filter reads with ReadBody.
 const initialBodyBufferSize = 4 << 10
 
@@ -152,8 +154,8 @@ const initialBodyBufferSize = 4 << 10
 var errNoMemory = filter.ErrNoMemory
 
 // readAhead reads the body until limit bytes are buffered or the body is
-// complete. It calls received with the result of each Read, before the filters
-// change it.
+// complete. It calls the function received with the result of each Read, before
+// the filters change the data.
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
 ) error {

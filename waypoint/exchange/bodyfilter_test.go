@@ -71,8 +71,8 @@ func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 	}
 }
 
-// copyOnChangeUpper is a body filter that converts a chunk to upper case. It
-// returns the original slice if nothing changes.
+// copyOnWriteUppercaseFilter is a body filter that converts a chunk to upper
+// case. It returns the original slice if nothing changes.
 type copyOnWriteUppercaseFilter struct{}
 
 func (copyOnWriteUppercaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {

@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// detectClient runs the connection manager's address detectors and returns the
-// first address that one of them finds. The address is invalid if none does.
-// rejectStatus is not 0 if a detector rejects the request.
+// detectClientAddress runs the connection manager's address detectors and
+// returns the first address that one of them finds. The address is invalid if
+// none does. rejectStatus is not 0 if a detector rejects the request.
 func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
 	for i := range e.http.AddressDetectors {
@@ -30,8 +30,8 @@ func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	return netip.Addr{}, 0
 }
 
-// runDetector returns the client's address according to d, or false if d finds
-// none.
+// runAddressDetector returns the client's address according to d, or false if d
+// finds none.
 func runAddressDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
 	switch {
 	case d.Header != "":

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A timer's function can run after Stop has been called. The tests in this
-// file reproduce each such order of events by not stopping the timer.
+// A timer's function can run after Stop has been called. The tests in this file
+// reproduce each such order of events by not stopping the timer.
 
 // A resetCountingStream is an upstream stream that counts its resets.
 type resetCountingStream struct {

@@ -95,7 +95,8 @@ func (d *scriptedDialogue) formatClusterCounters(name, prefix string) string {
 	return s
 }
 
-// enableWatchers enables the route metrics, the tap and the failure log.
+// enableTelemetryObservers enables the route metrics, the tap and the failure
+// log.
 func (d *scriptedDialogue) enableTelemetryObservers() {
 	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
 		diagnosis.NewLog(eventlog.New(discardLogger))
@@ -106,7 +107,7 @@ func (d *scriptedDialogue) enableTelemetryObservers() {
 	}
 }
 
-// formatWatcherCounts formats the number of requests that the route metrics,
+// formatObserverCounts formats the number of requests that the route metrics,
 // the tap and the failure log have received.
 func (d *scriptedDialogue) formatObserverCounts() string {
 	if d.tapWatcher == nil {

@@ -95,8 +95,8 @@ func runDialogue(t *testing.T, section string) string {
 	return out.String()
 }
 
-// A dialogue is a test environment in which a client and endpoints act in
-// scripted steps.
+// A scriptedDialogue is a test environment in which a client and endpoints act
+// in scripted steps.
 type scriptedDialogue struct {
 	*testEnv
 	env           *Env
@@ -214,7 +214,8 @@ func (d *scriptedDialogue) startProxy() {
 	synctest.Wait()
 }
 
-// Errors surface on the streams.
+// serveInBackground serves the HTTP/2 connection c on a new goroutine. It
+// ignores the connection's error, because errors surface on the streams.
 func (d *scriptedDialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
 func (d *scriptedDialogue) newPipe() (local, remote net.Conn) {
@@ -411,8 +412,9 @@ func (d *scriptedDialogue) recheck() {
 	}
 }
 
-// formatEvents returns the events that a step has caused, ordered by endpoints,
-// client and log. An event shows its time if that differs from before.
+// formatEvents returns the events that a script step has caused: first those of
+// the endpoints, then those of the client, then the log entries. An event shows
+// its time if that differs from the argument before.
 func (d *scriptedDialogue) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
 	all := slices.Clone(d.peers)

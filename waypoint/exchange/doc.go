@@ -7,17 +7,17 @@
 //	                                the client address, request ID and trace span
 //	runRequestFilters  exchange.go  runs the chain's filters in the configured order
 //	forward            forward.go   selects the route and cluster, and retries
-//	attempt            attempt.go   picks an endpoint, connects, sends the request
+//	attempt            upstream_attempt.go   picks an endpoint, connects, sends the request
 //	                                and waits for the response headers
 //	forwardResponse    response.go  runs the filters in reverse order, and copies
 //	                                the response body and trailers
-//	finish             record.go    sends the record to metrics, logs and the span
+//	finish             telemetry_record.go    sends the record to metrics, logs and the span
 //
 // outcome.go decides how a request without an upstream response ends and
-// whether it is retried, and reply.go sends the local reply. deadlines.go
-// handles timeouts and client disconnects. body.go forwards the request body,
-// bodyfilter.go passes bodies through filters, and callbacks.go implements the
-// operations that filters call.
+// whether it is retried, and local_reply.go sends the local reply. deadlines.go
+// handles timeouts and client disconnects. request_body.go forwards the request
+// body, bodyfilter.go passes bodies through filters, and filter_callbacks.go
+// implements the operations that filters call.
 //
 // HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
 // This package checks the version mainly for telemetry and to select the

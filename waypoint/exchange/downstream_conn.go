@@ -19,9 +19,9 @@ type Connection struct {
 	Conn          message.Conn
 	Info          *filter.Conn
 	ChainResolver ChainResolver
-	// Prefix holds the bytes that have already been read from Conn.
+	// AlreadyReadBytes holds the bytes that have already been read from Conn.
 	AlreadyReadBytes []byte
-	// HTTP2 is true if the client uses HTTP/2 with prior knowledge.
+	// IsHTTP2 is true if the client uses HTTP/2 with prior knowledge.
 	IsHTTP2 bool
 	// H2Options holds the HTTP/2 options that do not depend on the filter
 	// chain. It is used only if HTTP2 is true.
@@ -41,7 +41,9 @@ type ChainResolver interface {
 }
 
 // isDraining reports whether the client should open a new connection for its
-// next request, because the proxy is shutting down or a guard has changed.
+// next request. That is the case if the proxy is shutting down, or if a push
+// has changed a guard filter (a filter that can reject traffic) of the
+// connection.
 func (env *Env) isDraining(c *Connection) bool {
 	_, result := c.ChainResolver.Current()
 	return env.Draining.Load() || result.Action != recheck.Keep
@@ -182,8 +184,8 @@ func (l *http1Loop) hasHeadersTimeout() bool {
 	return chain == nil || chain.HTTP == nil || chain.HTTP.RequestHeadersTimeout > 0
 }
 
-// serveOne serves one request and reports whether the connection can serve
-// another.
+// serveOneRequest serves one request and reports whether the connection can
+// serve another.
 func (l *http1Loop) serveOneRequest() (bool, error) {
 	s, err := l.codec.Next()
 	if err != nil {
@@ -234,8 +236,8 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 }
 
 // ServeStream serves one request on a stream of a connection that the caller
-// manages, such as a CONNECT request on the HBONE port. chain is the chain that
-// chains returned for the request.
+// manages, such as a CONNECT request on the HBONE port. The argument chain is
+// the filter chain that the resolver chains returned for the request.
 //
 // Filters work on a copy of info, so concurrent streams may share it.
 // info.State must not be modified.

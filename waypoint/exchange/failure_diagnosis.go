@@ -17,7 +17,7 @@ import (
 )
 
 // failureInfo holds the facts about a failure that are known when the request
-// ends. exchange.diagnose derives the remaining details from them.
+// ends. [exchange.diagnoseFailure] derives the remaining details from them.
 type failureInfo struct {
 	cause failures.Cause
 	// status is the HTTP status of the local reply before any conversion to
@@ -29,7 +29,7 @@ type failureInfo struct {
 	expiredTimeout   *endReason
 	poolLimitSetting string // the connection pool limit that was hit
 
-	// See the fields with the same names in [diagnosis.Case].
+	// See the fields with the same names in [diagnosis.FailureCase].
 	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	isRedirectLoop    bool
@@ -45,8 +45,8 @@ func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	}
 }
 
-// diagnose determines why the request failed, and adds the result to its record
-// and to the failure log. A denial by policy is not a failure.
+// diagnoseFailure determines why the request failed, and adds the result to its
+// telemetry record and to the failure log. A denial by policy is not a failure.
 func (e *exchange) diagnoseFailure() {
 	t, r := &e.ensureRarelyUsedState().failureInfo, &e.rec
 	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {

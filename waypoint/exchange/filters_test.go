@@ -316,7 +316,7 @@ func (pipeSource) Buffered() (int, bool)   { return 0, false }
 func (pipeSource) Trailer() *header.Fields { return nil }
 func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 
-// exhaustedRateLimit is a filter that rejects every request with a 429.
+// alwaysRateLimitFilter is a filter that rejects every request with a 429.
 type alwaysRateLimitFilter struct{ testFilterBase }
 
 func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
@@ -373,8 +373,8 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// finishMarker is a [filter.Finisher] that appends a marker to the response
-// code details.
+// finishMarkingFilter is a [filter.Finisher] that appends a marker to the
+// response code details.
 type finishMarkingFilter struct{ testFilterBase }
 
 func (finishMarkingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }

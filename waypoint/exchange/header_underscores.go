@@ -41,8 +41,8 @@ func (e *exchange) checkUnderscores() bool {
 }
 
 // apply handles the headers in f that have an underscore in their name. If
-// u.reject is set, it returns false if there are any. Otherwise it removes them
-// and returns true.
+// u.rejectsRequest is set, it returns false if there are any. Otherwise it
+// removes them and returns true.
 func (u underscoreFilter) apply(f *header.Fields) bool {
 	hasUnderscore := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
 	if !u.rejectsRequest {

@@ -69,8 +69,8 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 // simulated.
 func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runScenario) }
 
-// runScriptFiles calls play for each section of the files that match pattern,
-// and verifies that the output equals the section.
+// runScriptFiles calls the function play for each section of the script files
+// that match pattern, and verifies that its output equals the section.
 func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
@@ -132,8 +132,8 @@ func runScenario(t *testing.T, section string) string {
 	return out.String()
 }
 
-// configure applies one configuration line of a script. It returns false if
-// word is not a configuration keyword.
+// applyConfigLine applies one configuration line of a script. It returns false
+// if word is not a configuration keyword.
 func (w *testEnv) applyConfigLine(word, rest string) bool {
 	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
 	switch word {
@@ -213,7 +213,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// unlimited is a circuit breaker limit that tests never reach.
+// unreachableBreakerLimit is a circuit breaker limit that tests never reach.
 const unreachableBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON
@@ -245,7 +245,7 @@ func (w *testEnv) Log(r *telemetry.Record) {
 		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
 }
 
-// popAction removes and returns the first action of script.
+// popScriptAction removes and returns the first action of script.
 func (w *testEnv) popScriptAction(script *[]string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -328,8 +328,8 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 	}
 }
 
-// compressTrailingRun abbreviates a run of more than 50 equal characters at the
-// end of s, as in "x*70000".
+// abbreviateTrailingRepeat abbreviates a run of more than 50 equal characters
+// at the end of s, as in "x*70000".
 func abbreviateTrailingRepeat(s string) string {
 	if s == "" {
 		return s
@@ -365,8 +365,8 @@ func (w *testEnv) sendRequests(requests []string) string {
 	return out.String()
 }
 
-// withClientConn starts the proxy and calls do with a client connection. It
-// then checks that no gauge or reservation has leaked.
+// withClientConn starts the proxy and calls the given function with a client
+// connection. It then checks that no gauge or memory reservation has leaked.
 func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
@@ -385,7 +385,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	go func() {
 		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, Info: &filter.Conn{
 			Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
-		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // fails when the client closes
+		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
 		close(served)
 	}()
 	do(client)

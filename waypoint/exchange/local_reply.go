@@ -45,8 +45,8 @@ func (e *exchange) sendReplacementReply() {
 	e.writeLocalReply(h, []byte(body), nil)
 }
 
-// recordReply stores the flag, the details and the failure cause of the local
-// reply r in the record.
+// recordReply stores the response flag, the response code details and the
+// failure cause of the local reply r in the telemetry record.
 func (e *exchange) recordReply(r *filter.Reply) {
 	e.recordFlagAndDetails(r.Flag, r.Details)
 	e.recordReplyFailure(r)
@@ -172,7 +172,8 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 		return nil, nil, true
 	}
 	p := e.responseFilters
-	if p == nil || e.ensureRarelyUsedState().localReplyBody != "" { // no filter has accessed the body
+	// No filter has accessed the body.
+	if p == nil || e.ensureRarelyUsedState().localReplyBody != "" {
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {

@@ -103,7 +103,8 @@ func sendMirror(
 	<-sent
 }
 
-// discardResponse reads a response from up to its end and discards it.
+// discardResponse reads a whole response from the given upstream stream and
+// discards it.
 func discardResponse(up message.Stream, head *message.Head) error {
 	for {
 		end, err := up.ReadHead(head)
@@ -118,7 +119,7 @@ func discardResponse(up message.Stream, head *message.Head) error {
 	return err
 }
 
-// maxMirrorBacklog is how many bytes a mirrored request may lag behind the
+// maxMirrorBacklogBytes is how many bytes a mirrored request may lag behind the
 // original before it is canceled. It equals Envoy's default connection buffer
 // limit.
 const maxMirrorBacklogBytes = 1 << 20
@@ -214,8 +215,8 @@ func (c *mirrorBody) release() {
 	c.pendingBytes = nil
 }
 
-// send writes the body to up as it arrives. It does not return errors, because
-// they surface when the response is read.
+// send writes the body to the mirror's upstream stream as it arrives. It does
+// not return errors, because they surface when the response is read.
 func (c *mirrorBody) send(up message.Stream) {
 	if up.Flush() != nil {
 		return

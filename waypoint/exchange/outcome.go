@@ -37,7 +37,7 @@ type endReason struct {
 	retryOn     route.RetryOn // retry conditions that match this reason
 }
 
-// endClass is a bit set of the properties of an [endReason].
+// endReasonClass is a bit set of the properties of an [endReason].
 type endReasonClass uint8
 
 const (
@@ -177,7 +177,8 @@ func newEndReason(
 
 func (k *endReason) hasClass(class endReasonClass) bool { return k != nil && k.class&class != 0 }
 
-// reply returns the local reply that the client receives for k.
+// reply returns the local reply that the client receives when its request ends
+// for the reason k.
 func (k *endReason) reply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
 		return k.resetReply("", false)
@@ -269,11 +270,11 @@ type attemptFailure struct {
 	// staleConn is true if a reused connection closed before any byte of the
 	// response arrived.
 	staleConn bool
-	// notSent is true if the connection stopped accepting requests before the
-	// headers were written, so the endpoint received nothing.
+	// requestNotSent is true if the connection stopped accepting requests
+	// before the headers were written, so the endpoint received nothing.
 	requestNotSent bool
-	// unresponsive is true if the endpoint was found to be unresponsive while
-	// the request waited for a connection, and other endpoints exist.
+	// endpointUnresponsive is true if the endpoint was found to be unresponsive
+	// while the request waited for a connection, and other endpoints exist.
 	endpointUnresponsive bool
 	host                 *cluster.Host // the host that failed to connect or respond
 	err                  error         // the connection or response error
@@ -317,7 +318,7 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	return !e.hasClientAborted()
 }
 
-// acquireRetry reports whether the retry policy's limit and the cluster's
+// acquireRetrySlot reports whether the retry policy's limit and the cluster's
 // circuit breaker allow another retry. If so, it takes a circuit breaker slot,
 // which proxyWithRetries releases when that attempt ends.
 func (e *exchange) acquireRetrySlot() bool {
@@ -480,8 +481,8 @@ func (e *exchange) recordDownstreamReset() {
 	e.recordFlagAndDetails(k.responseFlag, k.responseCodeDetails)
 }
 
-// recordOutcome adds flag to the record, and sets the response code details
-// unless details is empty.
+// recordFlagAndDetails adds the response flag to the telemetry record, and sets
+// the response code details unless the argument details is empty.
 func (e *exchange) recordFlagAndDetails(flag telemetry.Flag, details string) {
 	e.rec.Flags.Set(flag)
 	if details != "" {

@@ -20,14 +20,15 @@ import (
 //     still in flight after the drain time. It never receives a different
 //     response, because the upstream may already have acted on it.
 
-// recheckState is the state of a request that only a recheck reads. It is
-// allocated separately to keep the exchange's hot fields in few cache lines.
+// recheckState holds the state that is needed only to check an in-flight
+// request against a new configuration. It is allocated separately to keep the
+// exchange's frequently used fields in few cache lines.
 type recheckState struct {
 	chainResolver ChainResolver // nil if the request is never rechecked
 	sharedConn    *filter.Conn  // the original of exchange.connCopy
 	snapshots     recheck.RequestSnapshots
-	// responding is set just before the headers of a response with a body are
-	// sent to the client.
+	// responseStarted is set just before the headers of a response with a body
+	// are sent to the client.
 	responseStarted atomic.Bool
 
 	// The following fields are guarded by deadlines.mu.
@@ -50,9 +51,9 @@ func (env *Env) Recheck() {
 	}
 }
 
-// pinRequest returns the generation and the chain resolver of the request that
-// is using e. The resolver is nil if no request with an upstream stream is
-// using e.
+// identifyCurrentRequest returns the generation number and the chain resolver
+// of the request that is currently using the pooled exchange e. The resolver is
+// nil if no request with an upstream stream is using e.
 func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -77,9 +78,10 @@ func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Re
 // wasSent reports whether an attempt has sent the request upstream.
 func (e *exchange) wasSent() bool { return e.rec.UpstreamWireBytesSent > 0 }
 
-// recheck applies chain to the request with the given generation. tunnel is the
-// result for the tunnel that carries the request, and sent is true if the
-// upstream may have received the request.
+// recheck checks the in-flight request with the given generation number against
+// a new filter chain, and applies the result. The argument tunnel is the
+// recheck result for the tunnel that carries the request. The argument sent is
+// true if the upstream may have received the request.
 func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -108,7 +110,8 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 	d.mu.Unlock()
 }
 
-// resultLocked compares chain with the one that admitted the request.
+// recheckResultLocked compares the given filter chain with the chain that
+// admitted the request, and returns the effect on the request.
 func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Result{Action: recheck.Drain}
@@ -153,10 +156,11 @@ func (e *exchange) abortForConfigChange() {
 	e.downstream.Reset(message.InternalError)
 }
 
-// An Admission holds what a tunnel needs to recheck the CONNECT request that
-// opened it. It is not safe for concurrent use.
+// A TunnelAdmission holds the state that a tunnel needs to check the CONNECT
+// request that opened it against a new configuration. It is not safe for
+// concurrent use.
 type TunnelAdmission struct {
-	// Chains finds the chain that would serve the CONNECT request now.
+	// ChainResolver finds the chain that would serve the CONNECT request now.
 	ChainResolver ChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
@@ -167,8 +171,8 @@ type TunnelAdmission struct {
 	snapshots      *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
 }
 
-// admission returns the admission of a CONNECT request. It stays valid after e
-// is reused.
+// tunnelAdmission returns the state needed to check the current CONNECT request
+// against later configurations. The result stays valid after e is reused.
 func (e *exchange) tunnelAdmission() *TunnelAdmission {
 	a := &TunnelAdmission{
 		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,

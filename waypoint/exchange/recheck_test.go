@@ -15,9 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// addFilter appends the test filter that spec describes to h and to its plan.
-// "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps"
-// are passive, and all other filters are guards.
+// addFilter appends the test filter that spec describes to the connection
+// manager h and to its recheck plan. "policy NAME:VALUE" denies requests with
+// that header. In the plan, "limits" and "sleeps" have the passive role, and
+// all other filters have the guard role.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
 		h.RecheckPlan = new(recheck.FilterPlan)
@@ -38,7 +39,7 @@ func addFilter(h *compiled.HTTPManager, spec string) {
 	}
 }
 
-// headerPolicy denies requests that have the header NAME:VALUE.
+// headerDenyPolicy denies requests that have the header NAME:VALUE.
 type headerDenyPolicy string
 
 func (headerDenyPolicy) Name() string        { return "policy" }

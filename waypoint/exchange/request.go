@@ -75,8 +75,8 @@ func (e *exchange) normalizeHost() {
 	}
 }
 
-// checkTarget normalizes the authority and validates the authority and path. It
-// returns false if it has rejected the request.
+// checkAuthorityAndPath normalizes the authority and validates the authority
+// and path. It returns false if it has rejected the request.
 func (e *exchange) checkAuthorityAndPath() bool {
 	h := &e.req
 	e.normalizeHost()
@@ -247,8 +247,8 @@ func (e *exchange) keepsClientCert() bool {
 		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
 
-// assignRequestID sets x-request-id if necessary, stores it in the record, and
-// starts the request's span.
+// assignRequestID sets x-request-id if necessary, stores it in the telemetry
+// record, and starts the request's span.
 func (e *exchange) assignRequestID() {
 	h := &e.req
 	if h.Method == http.MethodConnect && h.Upgrade == "" && e.http.Tracer == nil {
@@ -274,7 +274,7 @@ func (e *exchange) assignRequestID() {
 //   - By default, it is the last entry of X-Forwarded-For, or one further to
 //     the left for each trusted hop. The header is forwarded unchanged.
 //   - With use_remote_address, the peer counts as the last entry.
-//   - With original_ip_detection_extensions, see detectClient.
+//   - With original_ip_detection_extensions, see detectClientAddress.
 //
 // If there is no such address, the client is the peer. For a CONNECT request it
 // always is, because ipBlocks match that address. If [Env.TrustedGateways] is
@@ -330,9 +330,9 @@ func (e *exchange) setForwardedHeaders() {
 	}
 }
 
-// addressFromXFF returns the address in x-forwarded-for that precedes the last
-// skip entries. Repeated headers form one list. As in Envoy, an entry with a
-// port or in brackets is invalid.
+// addressFromXFF returns the rightmost address in x-forwarded-for after
+// ignoring the given number of entries at the end. Repeated headers form one
+// list. As in Envoy, an entry with a port or in brackets is invalid.
 func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
 	if skip < 0 || !fields.Has(header.XForwardedFor) {
 		return netip.Addr{}, false

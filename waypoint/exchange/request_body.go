@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// replayLimit is the size up to which a request body is always buffered for a
-// retry, and is sent without a separate goroutine if it has already arrived.
-// Larger bodies are buffered only if reserveForRetry allows it.
+// replayLimitBytes is the size up to which a request body is always buffered
+// for a retry, and is sent without a separate goroutine if it has already
+// arrived. Larger bodies are buffered only if reserveForRetry allows it.
 const replayLimitBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
@@ -25,12 +25,12 @@ const replayLimitBytes = 64 << 10
 const delayedCloseTimeout = time.Second
 
 // A requestBody forwards the request body from the client to the current
-// attempt.
+// upstream attempt.
 //
 // If the whole body has already arrived, the request's goroutine sends it.
-// Otherwise a separate goroutine, the pump, copies from the client to the
-// upstream stream until the body ends. The pump may outlive an attempt, but it
-// writes to only one.
+// Otherwise a separate goroutine, called the pump, runs
+// [requestBody.copyToUpstream] until the body ends. The pump may outlive an
+// attempt, but it writes to only one.
 type requestBody struct {
 	e *exchange
 
@@ -85,7 +85,8 @@ func (b *requestBody) canReplay() bool {
 		b.fullyBuffered.Load()
 }
 
-// isPumping reports whether the pump goroutine is running.
+// isCopyingInBackground reports whether the goroutine that copies the request
+// body to the upstream (the pump) is running.
 func (b *requestBody) isCopyingInBackground() bool {
 	if !b.pumpStarted {
 		return false
@@ -98,8 +99,9 @@ func (b *requestBody) isCopyingInBackground() bool {
 	}
 }
 
-// send sends the available part of the body to the new upstream stream up. It
-// starts the pump if the body is incomplete or larger than replayLimit.
+// send sends the available part of the request body to a new upstream stream.
+// If the body is incomplete or larger than replayLimitBytes, it starts a
+// goroutine (the pump) that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
 	if b.pumpStarted {
@@ -124,8 +126,8 @@ func (b *requestBody) send(upstream message.Stream) error {
 }
 
 // readIfComplete reads the body into the buffer if all of it has arrived and it
-// fits replayLimit. It never blocks, and reports whether the body has been read
-// completely.
+// fits replayLimitBytes. It never blocks, and reports whether the body has been
+// read completely.
 func (b *requestBody) readIfComplete() bool {
 	if b.none || b.complete {
 		return true
@@ -183,9 +185,10 @@ func (b *requestBody) processRead(p []byte, err error) (_ []byte, failed error) 
 	return p, err
 }
 
-// sendBuffered is the pump's first step. It sends the bytes that were read
-// ahead, and reports whether they were the whole body. It then discards them if
-// they are too large to keep for a retry.
+// sendBuffered sends the body bytes that were read ahead, and reports whether
+// they were the whole body. It then discards them if they are too large to keep
+// for a retry. It is the first step of the goroutine that copies the body to
+// the upstream.
 func (b *requestBody) sendBuffered() (all bool) {
 	if len(b.buffered) == 0 && !b.complete {
 		return false
@@ -270,7 +273,8 @@ func (b *requestBody) copyToUpstream() {
 	}
 }
 
-// resetUpstream resets the current attempt's stream, if the pump still has one.
+// resetUpstream resets the upstream stream to which the request body is being
+// copied, if there still is one.
 func (b *requestBody) resetUpstream(code message.ResetCode) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -329,8 +333,9 @@ func (b *requestBody) write(p message.Chunk, end bool) {
 	}
 }
 
-// detach stops the pump from using up, before that stream is released. It
-// resets up if the pump is still running.
+// detachUpstream stops the goroutine that copies the request body from using
+// the given upstream stream, before that stream is released. It resets the
+// stream if the goroutine is still running.
 func (b *requestBody) detachUpstream(upstream message.Stream) {
 	if !b.isCopyingInBackground() {
 		return
@@ -383,9 +388,10 @@ func (b *requestBody) isPartiallyRead() bool {
 	return !all
 }
 
-// stopPump stops the pump when the exchange has ended. If the response
-// completed before the request, an HTTP/1.1 client gets a short time to finish
-// sending. An HTTP/2 client gets RST_STREAM with NO_ERROR (RFC 9113, 8.1).
+// stopBackgroundCopy stops the goroutine that copies the request body, when the
+// exchange has ended. If the response completed before the request, an HTTP/1.1
+// client gets a short time to finish sending. An HTTP/2 client gets RST_STREAM
+// with NO_ERROR (RFC 9113, 8.1).
 func (b *requestBody) stopBackgroundCopy() {
 	if !b.isCopyingInBackground() {
 		return
@@ -417,11 +423,12 @@ func (b *requestBody) stopBackgroundCopy() {
 	<-b.pumpDone
 }
 
-// closeDetached closes the body sources of the filters that took the body, so
-// that their goroutines no longer use the downstream stream or the record.
+// closeTakenBodies closes the body sources that filters obtained from TakeBody,
+// so that the filters' goroutines no longer use the downstream stream or the
+// telemetry record.
 func (b *requestBody) closeTakenBodies() { b.e.rec.BytesReceived += b.detached.close() }
 
-// waitForClientEnd waits up to delayedCloseTimeout for the client to finish
+// waitForUploadEnd waits up to delayedCloseTimeout for the client to finish
 // sending after the response, and reports whether it did. The wait does not
 // count toward the request's duration.
 func (b *requestBody) waitForUploadEnd() bool {

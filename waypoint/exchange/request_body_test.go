@@ -66,8 +66,8 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 }
 
 // TestCompleteBodyUsesPumpOnlyIfLarge verifies that a complete body within
-// replayLimit is sent together with the headers and can be replayed. A larger
-// body is sent once by the pump, and its memory is then released.
+// replayLimitBytes is sent together with the headers and can be replayed. A
+// larger body is sent once by the pump, and its memory is then released.
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{

@@ -1,7 +1,7 @@
 package exchange
 
-// retryLimit returns the size of the largest request body that is kept for
-// another attempt. As in Envoy, it is the request's buffer limit. Without a
+// retryBufferLimit returns the size of the largest request body that is kept
+// for another attempt. As in Envoy, it is the request's buffer limit. Without a
 // retry policy, only a stale connection causes another attempt, which does not
 // justify a large buffer.
 func (b *requestBody) retryBufferLimit() int {

@@ -38,8 +38,8 @@ type peerEvent struct {
 	isData bool
 }
 
-// truncatedElapsed returns the time since began, truncated to 100 ms to hide
-// the random retry backoff.
+// truncatedElapsed returns the time elapsed since the given start time,
+// truncated to 100 ms to hide the random retry backoff.
 func truncatedElapsed(began time.Time) time.Duration {
 	return time.Since(began).Truncate(100 * time.Millisecond)
 }
@@ -89,8 +89,8 @@ func (p *testPeer) takeEvents() (events []peerEvent) {
 	return events
 }
 
-// compressRuns abbreviates each long run of one character in s, as in
-// "x*70000".
+// abbreviateRepeatedChars abbreviates each long run of one character in s, as
+// in "x*70000".
 func abbreviateRepeatedChars(s string) string {
 	var out strings.Builder
 	for s != "" {
@@ -202,8 +202,8 @@ func (p *testPeer) runCommand(line string) {
 	}
 }
 
-// sendHeaders sends request or response headers. first is the method or the
-// status.
+// sendHeaders sends request or response headers. The argument first is the
+// method or the status.
 func (p *testPeer) sendHeaders(first, rest string, fields header.Fields) {
 	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
 	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {

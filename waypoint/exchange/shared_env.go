@@ -46,8 +46,8 @@ type Env struct {
 	DrainTime time.Duration
 	Logger    *slog.Logger
 	Stats     Stats
-	// Budget limits the total memory of large headers, of bodies buffered for
-	// filters and of unread received data. If it is nil, there is no limit.
+	// MemoryBudget limits the total memory of large headers, of bodies buffered
+	// for filters and of unread received data. If it is nil, there is no limit.
 	MemoryBudget *h2.Budget
 	// MemoryGate decides whether there is enough memory for another request. If
 	// it is nil, all requests are admitted.
@@ -55,7 +55,7 @@ type Env struct {
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
 	RouteMetrics *metrics.Routes
-	// History records the traffic of each Service. It may be nil.
+	// TrafficHistory records the traffic of each Service. It may be nil.
 	TrafficHistory *history.Recorder
 	// FailureLog receives the requests that fail. It may be nil.
 	FailureLog *diagnosis.Log

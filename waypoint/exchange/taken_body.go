@@ -23,9 +23,10 @@ type detachedBody struct {
 	replacement filter.BodySource
 }
 
-// A takenBody is the [filter.BodySource] that TakeBody returns. It yields the
-// body after the body filters that were added earlier. The filter reads it on
-// any goroutine. Once Close has returned, it no longer accesses the exchange.
+// A takenBodySource is the [filter.BodySource] that TakeBody returns. It yields
+// the body after the body filters that were added earlier. The filter reads it
+// on any goroutine. Once Close has returned, it no longer accesses the
+// exchange.
 type takenBodySource struct {
 	src       filter.BodySource // nil if the whole body is buffered
 	onRead    func()            // called after each read from src
@@ -43,8 +44,8 @@ type takenBodySource struct {
 var errMessageEnded = errors.New("message has already ended")
 
 // takeBody moves the buffered part of the body and its body filters from p to a
-// new takenBody. from is the peer's stream, which supplies the rest of the
-// body.
+// new takenBodySource. The first argument is the client's or upstream's stream,
+// which supplies the rest of the body.
 func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *takenBodySource {
 	t := &takenBodySource{src: from, onRead: onRead, budget: budget}
 	p.readErr = p.filterBuffered()
@@ -200,7 +201,7 @@ func (p *bodyFilterChain) failedLocally(err error) bool {
 		d != nil && len(d.takenSources) > 0 && !d.takenSources[0].srcFailed.Load()
 }
 
-// A streamSource adapts a [message.Stream] to [filter.BodySource].
+// A streamBodySource adapts a [message.Stream] to [filter.BodySource].
 type streamBodySource struct {
 	message.Stream
 	abort func()
@@ -264,8 +265,8 @@ func (p *bodyFilterChain) replaceBody(b []byte) error {
 	return err
 }
 
-// A replacingFilter is a body filter that discards its input and emits a fixed
-// body instead.
+// A bodyReplacingFilter is a body filter that discards its input and emits a
+// fixed body instead.
 type bodyReplacingFilter struct{ body []byte }
 
 // Data implements [filter.BodyFilter].

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// recordRequest initializes the record from the connection and the request
-// headers.
+// recordRequest initializes the telemetry record from the connection and the
+// request headers.
 func (e *exchange) recordRequest() {
 	// Assign the fields individually, because release has cleared the Record
 	// and it is too large to copy.
@@ -39,8 +39,9 @@ func (e *exchange) recordRequest() {
 	}
 }
 
-// recordResponseHeaders records the size of the upstream response headers and
-// their arrival time, since. end is true if the response has no body.
+// recordResponseHeaders stores the size of the upstream response headers in the
+// telemetry record, along with their arrival time, which is the argument since.
+// The argument end is true if the response has no body.
 func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, end bool) {
 	r := &e.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(since)
@@ -87,8 +88,8 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	e.rec.GRPCMessage = f.Value(header.GRPCMessage)
 }
 
-// finish completes the record and passes it to the Finisher filters, the access
-// logs, the route metrics, the tap and the span.
+// emitTelemetry completes the telemetry record and passes it to the Finisher
+// filters, the access logs, the route metrics, the tap and the span.
 func (e *exchange) emitTelemetry() {
 	r := &e.rec
 	if e.body.detached != nil {
@@ -224,7 +225,7 @@ func (e *exchange) hasFailed() bool {
 		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
-// logMetadata exposes an exchange's metadata to the %METADATA(...)% and
+// accessLogMetadata exposes an exchange's metadata to the %METADATA(...)% and
 // %DYNAMIC_METADATA(...)% log operators.
 type accessLogMetadata exchange
 
@@ -271,10 +272,10 @@ func (j *joinedHeaders) Get(name string) (string, bool) { return (*message.Head)
 // First implements [telemetry.FirstLine].
 func (j *joinedHeaders) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
 
-// FindHeader implements format.Options.Find for the headers in this package's
-// records. It resolves a well-known name once, instead of for every log line,
-// and returns a function that gets the header's first value. It returns nil for
-// other names.
+// HeaderGetter returns a function that gets the first value of the named header
+// from this package's telemetry records. It returns nil unless the name is a
+// well-known header. It implements format.Options.Find, so that the name is
+// resolved once instead of for every log line.
 func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 	id := header.Lookup(name)
 	switch id {
@@ -305,8 +306,8 @@ func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
 	j.Fields.Lines(yield)
 }
 
-// logFilterState exposes an exchange's filter state to the %FILTER_STATE(...)%
-// log operator.
+// accessLogFilterState exposes an exchange's filter state to the
+// %FILTER_STATE(...)% log operator.
 type accessLogFilterState exchange
 
 func (s *accessLogFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }

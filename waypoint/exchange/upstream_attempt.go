@@ -30,8 +30,8 @@ type attempt struct {
 	rec  telemetry.Record
 }
 
-// attemptState holds the plain per-request fields of an attempt, which one
-// assignment clears.
+// attemptState holds the per-request fields of an upstream attempt that need no
+// cleanup, so that a single assignment clears them.
 type attemptState struct {
 	env     *Env
 	route   *route.Route
@@ -60,8 +60,8 @@ func (a *attempt) release() {
 	a.attemptState = attemptState{}
 }
 
-// pickHost selects the endpoint for the next attempt, stores it in the record
-// and counts the request against the circuit breaker.
+// pickHost selects the endpoint for the next attempt, stores it in the
+// telemetry record and counts the request against the circuit breaker.
 func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFailure) {
 	a.rec.Attempts = int(a.attemptIndex) + 1
 	pick.SkipHosts, pick.SkipPriorities = a.retry.triedHosts, a.retry.priorities.nextExcludedPriorities()
@@ -89,8 +89,9 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFa
 	return host, nil
 }
 
-// recordEndpoint stores ep in the record as the upstream host. If the previous
-// attempt had a connection, its host is added to the list of earlier hosts.
+// recordEndpoint stores ep in the telemetry record as the upstream host. If the
+// previous attempt had a connection, its host is added to the list of earlier
+// hosts.
 func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 	r := &a.rec
 	if l := r.Link; l != nil {
@@ -168,7 +169,7 @@ func (a *attempt) classifyDialError(host *cluster.Host, err error) *attemptFailu
 }
 
 // sendRequest writes the request headers and the part of the body that has
-// arrived. The pump goroutine forwards the rest of the body.
+// arrived to the upstream. A separate goroutine forwards the rest of the body.
 func (a *attempt) sendRequest() *attemptFailure {
 	up, none := a.lease.Stream, a.body.none
 	wire, head := sentHeaderSize(&a.req, up.Version())

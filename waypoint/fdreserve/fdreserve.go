@@ -18,7 +18,8 @@ import (
 	"time"
 )
 
-// A Reserve rejects new connections when few file descriptors are left.
+// A Reserve keeps some of the process's file descriptors free by rejecting new
+// connections when few descriptors are left.
 type Reserve struct {
 	RejectedConns atomic.Uint64 // number of rejected connections
 

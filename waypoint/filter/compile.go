@@ -32,9 +32,10 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 	}}
 }
 
-// NewStatsCompiler is like [NewCompiler], for an HTTP filter that has counters
-// for each connection manager. compile receives the prefix of the counter names
-// in stats, for example "http.inbound.".
+// NewStatsCompiler is like [NewCompiler], for an HTTP filter that has separate
+// counters for each HTTP connection manager. The function compile receives the
+// prefix of the counter names as its stats argument, for example
+// "http.inbound.".
 func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
 		c, err := ConfigAs[M](config)
@@ -51,9 +52,9 @@ func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c 
 	}
 }
 
-// WithPerRoute returns a copy of k that also supports per-route configuration.
-// [Callbacks.PerRoute] returns the value that compile builds from that
-// configuration.
+// WithPerRoute returns a copy of the compiler k that also supports per-route
+// configuration. The function compile builds a value from each route's
+// configuration, and [Callbacks.PerRoute] returns that value.
 func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
 	k.NewRoute = func(config proto.Message) (any, error) {
 		c, err := ConfigAs[M](config)

@@ -25,9 +25,9 @@
 // A filter that calls none of these adds no cost beyond inspecting the headers.
 // Only one chunk of a body is in flight at a time. It has at most 32 KiB, and
 // the next chunk is read after the peer has accepted it. A filter that retains
-// memory beyond its call must reserve it with Hold, which charges a budget that
-// all requests share. A filter that changes the length of a body must remove
-// content-length.
+// memory beyond its call must reserve it with [Callbacks.HoldMemory], which
+// charges a budget that all requests share. A filter that changes the length of
+// a body must remove content-length.
 //
 // A filter ends a request with [Exchange.Reply]. Like an upstream response, the
 // local reply passes the filters that have seen the request. Before that, it
@@ -89,7 +89,7 @@ type LocalReplyObserver interface {
 }
 
 // A Finisher is an HTTP filter that is called when a request has ended, just
-// before its Record is logged.
+// before the request's telemetry record is logged.
 type Finisher interface {
 	Finish(x *Exchange)
 }
@@ -195,11 +195,12 @@ type Callbacks interface {
 	// ends. Close then interrupts any blocked reads.
 	TakeBody() BodySource
 	SetBodySource(s BodySource)
-	// Hold reserves memory that the filter retains until the request ends. It
-	// returns false and reserves nothing if the memory budget is exhausted.
+	// HoldMemory reserves memory that the filter retains until the request
+	// ends. It returns false and reserves nothing if the memory budget is
+	// exhausted.
 	HoldMemory(bytes int) bool
-	// Reserve returns a new, empty reservation for a buffer whose size changes.
-	// It is released when the request ends.
+	// NewReservation returns a new, empty reservation for a buffer whose size
+	// changes. It is released when the request ends.
 	NewReservation() *Reservation
 
 	// Wait sleeps for d. It returns false if the client disconnects or a

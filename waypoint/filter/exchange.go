@@ -31,8 +31,8 @@ type Exchange struct {
 	// it. Record.DownstreamRemote is the client's address, which may differ
 	// from the connection's peer address.
 	Record *telemetry.Record
-	// Claimed is a client address from x-forwarded-for that is not trusted.
-	// Only DENY policies match against it.
+	// UntrustedClientAddr is a client address from x-forwarded-for that is not
+	// trusted. Only DENY policies match against it.
 	UntrustedClientAddr netip.Addr
 	// State is the request's filter state. [Exchange.FilterState] falls back to
 	// Conn.State for keys that it lacks.
@@ -75,11 +75,12 @@ type MessageCounts struct {
 	Generation atomic.Uint64
 }
 
-// A localValue is the per-request state of one filter.
+// A filterLocalValue is the per-request state of one filter.
 type filterLocalValue struct{ owner, value any }
 
-// Local returns the value that the filter owner stored with [Exchange.SetLocal]
-// for this request, or nil if there is none.
+// Local returns the per-request value that a filter has stored with
+// [Exchange.SetLocal], or nil if there is none. The argument owner identifies
+// the filter.
 func (x *Exchange) Local(owner any) any {
 	for i := range x.filterLocals {
 		if x.filterLocals[i].owner == owner {
@@ -105,9 +106,10 @@ func (x *Exchange) Reset() {
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
 }
 
-// SetLocal stores value for the filter owner until the request ends. A nil
-// value removes the entry. SetLocal may be called only from Request, Response
-// and Finish, because the request body is processed on another goroutine.
+// SetLocal stores a filter's private value until the request ends. The argument
+// owner identifies the filter. A nil value removes the entry. SetLocal may be
+// called only from Request, Response and Finish, because the request body is
+// processed on another goroutine.
 func (x *Exchange) SetLocal(owner, value any) {
 	for i := range x.filterLocals {
 		if x.filterLocals[i].owner != owner {

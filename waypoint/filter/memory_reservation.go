@@ -17,9 +17,9 @@ type Budget interface {
 // shedding limits the number of such requests.
 const unreservedBytes = 32 << 10
 
-// A Reservation accounts for a buffer that grows and shrinks during a request.
-// It is safe for concurrent use, so the goroutines that carry bodies can use
-// it.
+// A Reservation charges the memory [Budget] for a buffer that grows and shrinks
+// during a request. It is safe for concurrent use, so the goroutines that
+// forward bodies can use it.
 type Reservation struct {
 	budget Budget
 
@@ -28,8 +28,8 @@ type Reservation struct {
 	closed    bool
 }
 
-// NewReservation returns an empty reservation. The caller must close it.
-// Filters use [Callbacks.Reserve] instead.
+// NewReservation returns an empty reservation of memory from the budget b. The
+// caller must close it. Filters use [Callbacks.NewReservation] instead.
 func NewReservation(b Budget) *Reservation { return &Reservation{budget: b} }
 
 // Resize sets the size of the reservation to n bytes. It returns false and

@@ -142,8 +142,8 @@ func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) b
 	}
 }
 
-// Walk returns the value at path in the nested struct s, or nil if there is
-// none.
+// ValueAtPath returns the value at path in the nested struct s, or nil if there
+// is none.
 func ValueAtPath(s *structpb.Struct, path []string) *structpb.Value {
 	return nestedValue(structpb.NewStructValue(s), path)
 }

@@ -19,7 +19,8 @@ type Policy interface {
 	MarksRequests() bool
 }
 
-// Passive wraps a filter whose type usually makes it a guard, but that only
-// limits or observes traffic. Changing it does not drain in-flight requests.
-// The wrapped filter sees only request headers.
+// Passive marks the wrapped filter as one that only limits or observes traffic,
+// although filters of its type usually control access. A change to a passive
+// filter does not drain in-flight requests. The wrapped filter sees only
+// request headers.
 type Passive struct{ HTTP }

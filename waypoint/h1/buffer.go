@@ -89,8 +89,8 @@ func readSome(c message.Conn, p []byte) (int, error) {
 // findSectionEnd returns the offset after the empty line that ends a header or
 // trailer section in b, or 0 if the section is incomplete. *scanPos records
 // where the search stopped, so that each byte is scanned only once across
-// calls. bareLF is true if it finds an LF without a CR, because such a section
-// might never end.
+// calls. The result bareLF is true if b contains an LF without a CR, because
+// such a section might never end.
 func findSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	for i := *scanPos; ; {
 		k := bytes.IndexByte(b[i:], '\n')

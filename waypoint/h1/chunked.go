@@ -8,7 +8,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/header"
 //	┌─ size line ──────────┐     ┌─ data ─┐
 //	1*HEXDIG [";" …] CR LF ────► n bytes CR LF ──► size line … size 0 ──► trailer section
 type chunkDecoder struct {
-	isResponse           bool // allows padding; see afterDigits
+	isResponse           bool // allows padding; see parseAfterSizeDigits
 	state                chunkState
 	remaining            int64 // unconsumed data bytes of this chunk
 	sizeDigitCount       int
@@ -32,8 +32,8 @@ const (
 
 // next consumes the framing bytes at the start of b, and returns up to maxData
 // bytes of the chunk data that follows, along with the rest of b. If data is
-// empty, either the trailer section has been reached (inTrailers) or more input
-// is needed.
+// empty, either the trailer section has been reached (chunkInTrailers) or more
+// input is needed.
 func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error) {
 	for ; d.state != chunkInData; b = b[1:] {
 		if len(b) == 0 || d.state == chunkInTrailers {

@@ -7,18 +7,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A Poller is a connection that can report, without blocking, whether Read
+// A ReadPoller is a connection that can report, without blocking, whether Read
 // would return immediately with data, EOF or an error.
 //
-// A [ClientConn] is reused only if its connection is a Poller. Otherwise
+// A [ClientConn] is reused only if its connection is a ReadPoller. Otherwise
 // unsolicited bytes could be mistaken for the response to the next request,
 // which would leak one client's data to another.
 type ReadPoller interface {
 	Readable() bool
 }
 
-// A Waiter is a connection that can wait until Read would not block, so that
-// the caller needs no buffer while it waits. Await returns nil if data is
+// A ReadWaiter is a connection that can wait until Read would not block, so
+// that the caller needs no buffer while it waits. Await returns nil if data is
 // available, or else the error that Read would return.
 type ReadWaiter interface {
 	Await() error
@@ -68,7 +68,7 @@ func (s *ClientConn) Reusable() bool {
 // stream must no longer be in use.
 func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
 
-// Complete reports whether the last exchange completed normally in both
+// ExchangeComplete reports whether the last exchange completed normally in both
 // directions. If so, the connection can be closed gracefully and need not be
 // reset.
 func (s *ClientConn) ExchangeComplete() bool {

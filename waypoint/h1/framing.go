@@ -38,13 +38,15 @@ type headerSummary struct {
 	connectionOptions
 	hostCount, contentLengthCount, transferEncodingCount, upgradeCount int
 	host, contentLength, transferEncoding, upgrade                     string
-	connectionValue                                                    string // all Connection values, joined
-	acceptsTrailers                                                    bool
+	// All Connection values, joined.
+	connectionValue string
+	acceptsTrailers bool
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
-// with lower-case names, and returns the block as a string. size is the number
-// of bytes that the first line counts toward the limit.
+// with lower-case names, and returns the block as a string. The argument size
+// is the number of bytes that the request line or status line counts toward the
+// header size limit.
 func (c *headerSummary) parseHeaders(
 	b []byte, buf *buffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
@@ -66,9 +68,9 @@ func (c *headerSummary) parseHeaders(
 	return text, c.collectHeaders(text, buf.headerLines, &h.Fields)
 }
 
-// collect adds the header lines of text to f, except for connection-specific
-// headers. It rejects repeated headers that implementations could interpret
-// differently.
+// collectHeaders adds the header lines of text to f, except for
+// connection-specific headers. It rejects repeated headers that implementations
+// could interpret differently.
 func (c *headerSummary) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
 	for _, l := range lines {
 		name, value := text[l.nameStart:l.nameEnd], text[l.valueStart:l.valueEnd]

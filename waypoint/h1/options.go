@@ -37,8 +37,8 @@ type Options struct {
 	// (max_headers_count). If it is zero, Envoy's default of 100 applies.
 	MaxHeaderCount int
 
-	// Case configures the letter case of written header names, and whether
-	// received messages record their original case (header_key_format).
+	// HeaderCase configures the letter case of written header names, and
+	// whether received messages record their original case (header_key_format).
 	HeaderCase header.CaseFormat
 
 	// Budget is charged when a read buffer grows beyond 8 KiB. A request that
@@ -60,12 +60,12 @@ const (
 	defaultMaxResponseHeaderBytes = 80 << 10
 	defaultMaxHeaderCount         = 100
 
-	// lineOverhead is the allowance for the colon, whitespace and CRLF of each
-	// header line. Envoy's size limit does not count these bytes, but the
-	// buffer needs a limit.
+	// headerLineOverheadBytes is the allowance for the colon, whitespace and
+	// CRLF of each header line. Envoy's size limit does not count these bytes,
+	// but the buffer needs a limit.
 	headerLineOverheadBytes = 40
 
-	// maxChunkLine limits the length of a chunk-size line, including its
+	// maxChunkLineBytes limits the length of a chunk-size line, including its
 	// extensions. Extensions are unused in practice, and are dropped.
 	maxChunkLineBytes = 1 << 10
 
@@ -80,14 +80,14 @@ const (
 	// HTTP/2 has the same limit.
 	maxInterimResponses = 16
 
-	// drainLimit is how many bytes of an unread request body are discarded to
-	// keep the connection open. It is roughly the amount that a client has in
-	// flight when the response reaches it. Beyond that, a new connection is
-	// cheaper.
+	// maxBodyDrainBytes is how many bytes of an unread request body are
+	// discarded to keep the connection open. It is roughly the amount that a
+	// client has in flight when the response reaches it. Beyond that, a new
+	// connection is cheaper.
 	maxBodyDrainBytes = 64 << 10
 
-	// drainTime limits how long discarding a request body may take. It is
-	// Envoy's default delayed_close_timeout.
+	// bodyDrainTimeout limits how long discarding a request body may take. It
+	// is Envoy's default delayed_close_timeout.
 	bodyDrainTimeout = time.Second
 )
 
@@ -102,8 +102,8 @@ func (o *Options) setDefaults(defaultHeaderBytes int) {
 	}
 }
 
-// maxWireBytes returns the largest allowed size of a header block on the wire,
-// including separators and line endings.
+// maxHeaderWireBytes returns the largest allowed size of a header block on the
+// wire, including separators and line endings.
 func (o *Options) maxHeaderWireBytes() int {
 	return o.MaxHeaderBytes + (o.MaxHeaderCount+1)*headerLineOverheadBytes
 }

@@ -107,12 +107,12 @@ func fixtureOptions(with string) (o Options) {
 	return o
 }
 
-// incrementalOption is the fixture option that makes readRequests use
+// incrementalReadOption is the fixture option that makes readRequests use
 // awaitHeaders.
 const incrementalReadOption = "gathered "
 
-// awaitHeaders waits for request headers with HeadersReady and ReadMore, as a
-// server with thousands of connections does.
+// awaitHeaders waits for request headers with HeadersReady and ReadMoreHeaders,
+// as a server with thousands of connections does.
 func awaitHeaders(c *ServerConn) {
 	for !c.HeadersReady() && c.ReadMoreHeaders() { //nolint:revive // the condition does all the work
 	}

@@ -7,13 +7,14 @@ import "bytes"
 // because few connections are likely to have them.
 const maxPartialHeaderBytes = 1 << 10
 
-// HeadersReady reports whether ReadHead should be called, because the request
-// headers are complete, invalid or too large to set aside.
+// HeadersReady reports whether the caller should call ReadHead now. That is the
+// case if the request headers are complete or invalid, or if they are
+// incomplete but exceed maxPartialHeaderBytes.
 //
-// If not, the connection keeps a copy of the bytes received so far and releases
-// its buffer, so that a client that stalls in the middle of its headers uses
-// little memory. The caller then waits for more data in any way it likes, and
-// calls [ServerConn.ReadMore].
+// If it returns false, the connection keeps a copy of the bytes received so far
+// and releases its buffer, so that a client that stalls in the middle of its
+// headers uses little memory. The caller then waits for more data in any way it
+// likes, and calls [ServerConn.ReadMoreHeaders].
 func (c *ServerConn) HeadersReady() bool {
 	in := &c.currentStream.in
 	if in.buf == nil {
@@ -38,12 +39,13 @@ func (c *ServerConn) HeadersReady() bool {
 // incomplete request headers.
 func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 
-// ReadMore reads the bytes that have arrived since HeadersReady returned false,
-// and blocks if there are none. It returns false if the connection has ended or
-// failed; Next or ReadHead then returns the error.
+// ReadMoreHeaders reads the bytes that have arrived since HeadersReady returned
+// false, and blocks if there are none. It returns false if the connection has
+// ended or failed; Next or ReadHead then returns the error.
 func (c *ServerConn) ReadMoreHeaders() bool {
 	c.restorePartialHeaders()
-	err := c.currentStream.in.buffer().fill(c.currentStream.in.conn) // partial headers always fit the buffer
+	// Partial headers always fit the buffer.
+	err := c.currentStream.in.buffer().fill(c.currentStream.in.conn)
 	if err != nil {
 		c.currentStream.in.releaseBufferIfEmpty()
 	}

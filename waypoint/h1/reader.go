@@ -9,12 +9,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A reader is the receiving half of a stream. It reads headers, a body and
-// trailers. Only the reading goroutine may use it, except for the atomic
+// A messageReader is the receiving half of a stream. It reads headers, a body
+// and trailers. Only the reading goroutine may use it, except for the atomic
 // fields.
 type messageReader struct {
 	conn          message.Conn
-	waiter        ReadWaiter // conn, if it implements Waiter
+	waiter        ReadWaiter // conn, if it implements ReadWaiter
 	opts          *Options
 	buf           *buffer // nil while nothing is buffered
 	reservedBytes int64   // held from opts.Budget for this exchange
@@ -50,8 +50,8 @@ func (r *messageReader) unread() []byte {
 	return r.buf.unread()
 }
 
-// awaitAndFill reads more bytes. If the connection is a [Waiter], it takes a
-// buffer only once data has arrived. A buffer that another exchange has just
+// awaitAndFill reads more bytes. If the connection is a [ReadWaiter], it takes
+// a buffer only once data has arrived. A buffer that another exchange has just
 // released is still in the CPU cache, while one held during the wait would not
 // be.
 func (r *messageReader) awaitAndFill() error {
@@ -94,7 +94,7 @@ func (r *messageReader) releaseBufferIfEmpty() {
 	}
 }
 
-// findSection returns the header or trailer section at the start of u. It
+// findHeaderSection returns the header or trailer section at the start of u. It
 // returns nil and no error if the section is incomplete. See findSectionEnd for
 // scanPos.
 func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
@@ -110,11 +110,12 @@ func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error
 }
 
 // readHeaderBlock waits for a complete header block and returns its bytes
-// without consuming them; call skip to do that. The bytes are valid until the
-// buffer is next used.
+// without consuming them; call r.skip to consume them. The bytes are valid
+// until the buffer is next used.
 //
-// If the block is incomplete, check is called once its first line has arrived,
-// so that invalid input that may never end is rejected early.
+// If the block is incomplete, the callback check is called once the block's
+// first line has arrived, so that invalid input that may never end is rejected
+// early.
 func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 	checked, scanPos := false, r.headerScanPos
 	r.headerScanPos = 0

@@ -48,7 +48,7 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	return fr, c.applyUpgrade(h, &fr)
 }
 
-// removeUpgrades removes the ignored protocols from the Upgrade header.
+// removeIgnoredUpgrades removes the ignored protocols from the Upgrade header.
 func (c *headerSummary) removeIgnoredUpgrades(ignored func(protocol string) bool) {
 	var kept []string
 	for protocol := range strings.SplitSeq(c.upgrade, ",") {
@@ -194,9 +194,9 @@ func (c *headerSummary) applyHost(h *message.Head) error {
 	return nil
 }
 
-// ValidAuthority reports whether a has the form host or host:port, without user
-// information. The host is a name, an IPv4 address or an IPv6 address in
-// brackets. The port is a decimal number from 0 to 65535.
+// ValidAuthority reports whether its argument has the form host or host:port,
+// without user information. The host is a name, an IPv4 address or an IPv6
+// address in brackets. The port is a decimal number from 0 to 65535.
 func ValidAuthority(a string) bool {
 	host, port := a, ""
 	if strings.HasPrefix(a, "[") {
@@ -262,8 +262,8 @@ func (c *headerSummary) applyUpgrade(h *message.Head, fr *framing) error {
 	return nil
 }
 
-// hostChars marks the bytes that are valid in a host name or IPv4 address: the
-// unreserved and sub-delims characters of RFC 3986, with two exceptions. A
+// validHostChars marks the bytes that are valid in a host name or IPv4 address:
+// the unreserved and sub-delims characters of RFC 3986, with two exceptions. A
 // comma could be two Host headers that an earlier proxy has joined. A percent
 // sign could be decoded differently by different implementations.
 var validHostChars = func() (t [256]bool) {

@@ -76,8 +76,8 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 	return status, v, nil
 }
 
-// frameResponse adjusts fr for the effects of the request and the status on the
-// response body (RFC 9112, 6.3, rules 1, 2 and 8).
+// adjustResponseFraming adjusts fr for the effects of the request and the
+// status on the response body (RFC 9112, 6.3, rules 1, 2 and 8).
 func (c *headerSummary) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A sceneConn is the in-memory connection of a scene. It has only the
+// A scriptConn is the in-memory connection of a test script. It has only the
 // capabilities of a TCP connection.
 type scriptConn struct {
 	runner *scriptRunner
@@ -20,7 +20,7 @@ type scriptConn struct {
 	changed           sync.Cond
 	in                []byte
 	readErr, writeErr error
-	writesLeft        int // writes that succeed before outErr applies
+	writesLeft        int // writes that succeed before writeErr applies
 	emptyReads        int // reads that return no bytes and no error
 	closed            bool
 	onReset           func(*message.ResetError)
@@ -145,7 +145,7 @@ func (c *scriptConn) OnReset(f func(*message.ResetError)) {
 	c.update(func(c *scriptConn) { c.onReset = f })
 }
 
-// A sceneTunnel is a sceneConn with the additional capabilities of an HTTP/2
+// A scriptTunnel is a scriptConn with the additional capabilities of an HTTP/2
 // stream.
 type scriptTunnel struct{ *scriptConn }
 

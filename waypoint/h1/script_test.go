@@ -24,10 +24,10 @@ import (
 // block, and when the connection ends.
 //
 //	# title
-//	server …, client …  the side under test, and its options (newScene)
+//	server …, client …  the side under test, and its options (newScriptRunner)
 //	> …                 input: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
-//	* …                 another action of the peer (sceneConn.runPeerAction)
-//	! …                 a call (scene.call)
+//	* …                 another action of the peer (scriptConn.runPeerAction)
+//	! …                 a call (scriptRunner.runStreamCall)
 //	  < …               one write by the side under test, or how it ends the connection
 //	  = …               a call's result; omitted for an immediate success without a value
 //	  ~ …               the memory that is held, if it has changed
@@ -61,7 +61,8 @@ func TestScenes(t *testing.T) {
 	}
 }
 
-// runScene runs one scene, and returns its text with the actual result lines.
+// runScript runs one test script, and returns its text with the actual result
+// lines.
 func runScript(t *testing.T, text string) string {
 	var out []string
 	var sc *scriptRunner
@@ -170,7 +171,8 @@ func (sc *scriptRunner) parseBytes(text string) []byte {
 	return append(b, plain(text[from:])...)
 }
 
-// formatBytes is the inverse of scene.parseBytes.
+// formatBytes formats p in the notation of test scripts. It is the inverse of
+// scriptRunner.parseBytes.
 func formatBytes(p []byte) string {
 	var b strings.Builder
 	for len(p) > 0 {
@@ -239,8 +241,8 @@ func (sc *scriptRunner) takeOutput() []string {
 	return lines
 }
 
-// finish closes the connection and checks that no memory, block or callback has
-// leaked.
+// closeAndCheckLeaks closes the connection and checks that no memory, block or
+// callback has leaked.
 func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.closeWith("closed")
 	synctest.Wait()

@@ -226,7 +226,8 @@ func (s *ServerStream) mustClose() bool {
 		// the body (RFC 9110, 10.1.1).
 		return true
 	}
-	return s.reqFraming.kind == fixedLengthBody && s.reqFraming.length > maxBodyDrainBytes // see discardBody
+	// See discardBody.
+	return s.reqFraming.kind == fixedLengthBody && s.reqFraming.length > maxBodyDrainBytes
 }
 
 // CloseAfter adds "Connection: close" to the response, and makes Finish close
@@ -295,11 +296,11 @@ func (s *ServerStream) discardBody() bool {
 		s.discardInput(maxBodyDrainBytes)
 }
 
-// linger half-closes the connection and discards incoming data until the client
-// closes its side. Closing a connection with unread data sends a reset, so a
-// client that sends its whole request before reading would lose the response
-// (RFC 9112, 9.6). There is only a time limit, because discarding bytes is
-// cheaper than forwarding them.
+// lingerBeforeClose half-closes the connection and discards incoming data until
+// the client closes its side. Closing a connection with unread data sends a
+// reset, so a client that sends its whole request before reading would lose the
+// response (RFC 9112, 9.6). There is only a time limit, because discarding
+// bytes is cheaper than forwarding them.
 func (s *ServerStream) lingerBeforeClose() {
 	if s.conn.CloseWrite() == nil {
 		s.in.bodyKind, s.in.err = bodyUntilEOF, nil
@@ -307,8 +308,8 @@ func (s *ServerStream) lingerBeforeClose() {
 	}
 }
 
-// drain discards up to limit bytes within drainTime, and reports whether it
-// reached the end of the input.
+// discardInput discards up to limit bytes within bodyDrainTimeout, and reports
+// whether it reached the end of the input.
 func (s *ServerStream) discardInput(limit int) bool {
 	if _, complete := s.in.buffered(); !complete {
 		conn := s.conn // s may be reused before the timer fires

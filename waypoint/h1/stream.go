@@ -22,8 +22,8 @@ type stream struct {
 	resetErr atomic.Pointer[message.ResetError] // non-nil once the connection is reset
 	mu       sync.Mutex
 	onReset  func(*message.ResetError)
-	// callbackDone is closed when the running onReset callback returns. It is
-	// nil until the callback is called.
+	// resetCallbackDone is closed when the running onReset callback returns. It
+	// is nil until the callback is called.
 	resetCallbackDone chan struct{}
 	peerResetFunc     func(*message.ResetError)
 }
@@ -51,7 +51,7 @@ func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 	c.OnReset(s.peerResetFunc)
 }
 
-// begin prepares s for the next exchange.
+// beginExchange prepares s for the next exchange.
 func (s *stream) beginExchange() {
 	s.in.beginBody(&framing{kind: bodyUntilEOF})
 	s.out.beginMessage()
@@ -61,7 +61,7 @@ func (s *stream) beginExchange() {
 // isComplete reports whether both the request and the response are complete.
 func (s *stream) isComplete() bool { return s.in.done.Load() && s.out.done.Load() }
 
-// release returns all buffers to the pool and discards their contents.
+// releaseBuffers returns all buffers to the pool and discards their contents.
 func (s *stream) releaseBuffers() {
 	s.in.releaseBudget()
 	putBuffer(s.in.buf)
@@ -127,8 +127,8 @@ func (s *stream) localResetErr() error {
 	return nil
 }
 
-// explainError returns the reset that caused the transport error err, if there
-// was one, and otherwise err.
+// preferResetError returns the reset that caused the transport error err, if
+// there was one, and otherwise err.
 func (s *stream) preferResetError(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 // Copying a larger chunk costs more than the write that it saves.
 const maxCoalescedWrite = 4 << 10
 
-// A writer is the sending half of a stream. Only the writing goroutine may use
-// it.
+// A messageWriter is the sending half of a stream. Only the writing goroutine
+// may use it.
 type messageWriter struct {
 	conn message.Conn
 	opts *Options
@@ -28,7 +28,7 @@ type messageWriter struct {
 	done lazyAtomicBool // the message is complete
 }
 
-// begin prepares w for the next message.
+// beginMessage prepares w for the next message.
 func (w *messageWriter) beginMessage() {
 	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
 	w.done.Store(false)
@@ -88,8 +88,8 @@ func (w *headerBuilder) isValid() bool {
 
 var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
 
-// declaredLength returns the content-length in f, or -1 if there is none. It
-// returns an error if the header is invalid or repeated.
+// declaredContentLength returns the content-length in f, or -1 if there is
+// none. It returns an error if the header is invalid or repeated.
 func declaredContentLength(f *header.Fields) (int64, error) {
 	switch f.Count(header.ContentLength) {
 	case 0:
@@ -114,10 +114,10 @@ func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
 	return headerBuilder{b: w.buf.data[:0], casing: casing}
 }
 
-// finishHeaders adds the framing header for a body of kind w.kind and ends the
-// header block. declared is the body's length, or -1 if it is unknown. If now
-// is true the headers are sent immediately, and otherwise they stay buffered
-// until the body is written.
+// finishHeaders adds the Content-Length or Transfer-Encoding header that
+// w.bodyKind requires, and ends the header block. declaredLen is the body's
+// length, or -1 if it is unknown. If flushNow is true the headers are sent
+// immediately, and otherwise they stay buffered until the body is written.
 func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flushNow bool) error {
 	if w.bodyKind == chunked {
 		h.addField("transfer-encoding", "chunked")
@@ -135,8 +135,8 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 	return nil
 }
 
-// write sends the body bytes p. If b is not nil, p holds the bytes of b, and
-// write takes ownership of b.
+// write sends the body bytes p. If the block b is not nil, p must be the
+// contents of b, and the writer takes ownership of b.
 func (w *messageWriter) write(p []byte, b message.Block) error {
 	drop, err := w.checkWrite(len(p))
 	if !drop && err == nil {

@@ -29,9 +29,9 @@ func (notReadyError) Error() string   { return "h2: no data available yet" }
 func (notReadyError) Timeout() bool   { return true }
 func (notReadyError) Temporary() bool { return true }
 
-// minBlockSize is the smallest amount of data, in bytes, that is passed on as a
-// block without copying. Smaller amounts are copied, so that a block's memory
-// is always at least half full.
+// minZeroCopyBytes is the smallest amount of data, in bytes, that is passed on
+// as a block without copying. Smaller amounts are copied, so that a block's
+// memory is always at least half full.
 const minZeroCopyBytes = defaultMaxFrameSize / 2
 
 // canReadDirect reports whether the reader is inside a large DATA frame whose
@@ -86,7 +86,7 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 
 // readDirectData reads payload of the current DATA frame into its stream's
 // pending chunk. Only the reader goroutine can see that chunk until
-// publishChunk is called.
+// enqueuePendingChunk is called.
 func (c *Conn) readDirectData() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
@@ -114,7 +114,7 @@ func (c *Conn) readDirectData() error {
 	return err
 }
 
-// directReadSpace returns the buffer that receives the next payload bytes of
+// directReadBuffer returns the buffer that receives the next payload bytes of
 // the current DATA frame.
 func (c *Conn) directReadBuffer() []byte {
 	d := &c.reader.currentDataFrame
@@ -126,8 +126,8 @@ func (c *Conn) directReadBuffer() []byte {
 	return room[:min(len(room), d.remaining)]
 }
 
-// publishChunk moves the data that was read directly for s into its receive
-// queue.
+// enqueuePendingChunk moves the data that was read directly for s into its
+// receive queue.
 func (c *Conn) enqueuePendingChunk(s *Stream) {
 	v := &s.recv
 	b := v.pendingChunk
@@ -153,8 +153,9 @@ func (c *Conn) enqueuePendingChunk(s *Stream) {
 	b.free()
 }
 
-// finishBatch ends a batch of frames. It returns connection credit to the peer,
-// and wakes or starts the goroutine of each stream that received something.
+// finishReadBatch ends the processing of a batch of received frames. It returns
+// connection credit to the peer, and wakes or starts the goroutine of each
+// stream that received something.
 func (c *Conn) finishReadBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
@@ -197,10 +198,10 @@ func (c *Conn) finishReadBatch() {
 	}
 }
 
-// yieldAfterStarts is the number of goroutines that the reader starts before it
-// yields to them. Most of them then finish or block with little memory. Without
-// yielding, thousands of runnable goroutines, as when all clients resume at the
-// same time, would each use 8 KiB of stack.
+// yieldAfterGoroutineStarts is the number of goroutines that the reader starts
+// before it yields to them. Most of them then finish or block with little
+// memory. Without yielding, thousands of runnable goroutines, as when all
+// clients resume at the same time, would each use 8 KiB of stack.
 const yieldAfterGoroutineStarts = 32
 
 // yieldAfterBytes is the number of body bytes that the reader queues before it

@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// settingsCost is the number of control frames that each setting, or an empty
-// SETTINGS frame, counts as in the rate limit. A setting may affect every
+// settingRateLimitCost is the number of control frames that each setting, or an
+// empty SETTINGS frame, counts as in the rate limit. A setting may affect every
 // stream, and one frame can hold 2,730 settings.
 const settingRateLimitCost = 10
 
@@ -91,8 +91,9 @@ func (c *Conn) applySetting(s setting) error {
 // peer accepts more. Larger frames save nothing and delay other streams.
 const maxSendFrameSize = 32 << 10
 
-// applyPeerWindow adjusts the send window of every stream to the peer's new
-// SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, 6.9.2). The caller must hold out.mu.
+// applyPeerInitialWindow adjusts the send window of every stream to the peer's
+// new SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, 6.9.2). The caller must hold
+// out.mu.
 func (c *Conn) applyPeerInitialWindow(size int64) error {
 	delta := size - c.out.peerInitialWindow
 	c.out.peerInitialWindow = size

@@ -22,7 +22,7 @@ var (
 	// ErrClosed means that the connection has ended. [Conn.Err] returns the
 	// cause.
 	ErrClosed = errors.New("h2: the connection is closed")
-	// ErrStreamIDs means that all 2^30 stream IDs have been used.
+	// ErrStreamIDsExhausted means that all 2^30 stream IDs have been used.
 	ErrStreamIDsExhausted = errors.New("h2: connection has run out of stream IDs")
 )
 
@@ -76,7 +76,7 @@ var errorCodeNames = [...]string{
 	message.HTTP11Required:     "HTTP_1_1_REQUIRED",
 }
 
-// codeName returns the name of an error code, as defined in RFC 9113, 7.
+// errorCodeName returns the name of an error code, as defined in RFC 9113, 7.
 func errorCodeName(c message.ResetCode) string {
 	if int(c) < len(errorCodeNames) {
 		return errorCodeNames[c]

@@ -20,8 +20,8 @@ import (
 
 var syncMarkerPing = [8]byte{'m', 'a', 'r', 'k'}
 
-// syncFrames gives the streams time to act, and then returns the frames that
-// the connection under test has sent since the last call.
+// awaitSentFrames gives the streams time to act, and then returns the frames
+// that the connection under test has sent since the last call.
 func (f *frameFixture) awaitSentFrames() []string {
 	var lines []string
 	for round := range 2 {

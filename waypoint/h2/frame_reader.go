@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A reader holds the state of a connection's receiving half. Only the goroutine
-// that runs [Conn.Serve] uses it.
+// A frameReader holds the state of a connection's receiving half. Only the
+// goroutine that runs [Conn.Serve] uses it.
 type frameReader struct {
 	remainingPreface string // the part of the preface still expected
 	settingsReceived bool   // the peer's first SETTINGS arrived
@@ -28,7 +28,7 @@ type frameReader struct {
 	queuedBytes       int64     // queued during the current batch
 	bytesSinceYield   int64     // queued since the reader last yielded
 	startedGoroutines int       // for new and parked streams
-	pendingChunkBytes int64     // read directly; see publishChunk
+	pendingChunkBytes int64     // read directly; see enqueuePendingChunk
 	settingsAcked     bool      // the peer acknowledged local SETTINGS
 	// earlyRejectCount counts streams that were rejected before the peer
 	// acknowledged the stream limit.
@@ -45,13 +45,13 @@ type dataFrame struct {
 	remaining  int     // payload bytes not yet read
 	padding    int
 	endStream  bool
-	large      bool // unpadded and at least minBlockSize
+	large      bool // unpadded and at least minZeroCopyBytes
 }
 
 // A connection starts with a small read buffer. When a read fills it, the
 // connection switches to a large buffer, which holds a whole TLS record in
-// addition to a partial frame. It switches back after shrinkAfterReads reads
-// that did not need the large buffer.
+// addition to a partial frame. It switches back after readsBeforeBufferShrink
+// reads that did not need the large buffer.
 const (
 	smallReadBufferSize     = 4 << 10
 	largeReadBufferSize     = 32 << 10
@@ -127,10 +127,10 @@ func (c *Conn) readLoop(prefix []byte) error {
 	}
 }
 
-// fillBuffer waits for more input, stores it in buf after the first have bytes,
-// and returns the number of bytes added. The first have bytes must not contain
-// a complete frame. The payload of a large DATA frame goes directly to its
-// stream's queue instead of into buf.
+// fillBuffer waits for more input, stores it in buf[buffered:], and returns the
+// number of bytes added. buf[:buffered] must not contain a complete frame. The
+// payload of a large DATA frame goes directly to its stream's queue instead of
+// into buf.
 //
 // If a complete frame header follows that payload, fillBuffer returns without
 // blocking again. The header may be a whole frame, such as the empty DATA frame
@@ -170,8 +170,8 @@ func (c *Conn) requiredBufferSize(rest []byte) int {
 	return frameHeaderLen + h.length
 }
 
-// processBatch processes the frames in b and then wakes the streams that they
-// affect. It returns the number of bytes consumed.
+// processFrameBatch processes the frames in b and then wakes the streams that
+// they affect. It returns the number of bytes consumed.
 func (c *Conn) processFrameBatch(b []byte) (used int, err error) {
 	for used < len(b) {
 		n, frameErr := c.processFrame(b[used:])
@@ -279,9 +279,9 @@ func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	}
 }
 
-// beginData validates the start of a DATA frame and charges the frame to the
-// receive windows. It returns the number of bytes consumed, or 0 if it needs
-// more input.
+// beginDataFrame validates the start of a DATA frame and charges the frame to
+// the receive windows. It returns the number of bytes consumed, or 0 if it
+// needs more input.
 func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	r := &c.reader
 	if h.streamID == 0 {
@@ -340,9 +340,9 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	return used, nil
 }
 
-// admitData reports whether s accepts a DATA frame whose total length is frame
-// and whose payload length is data. If it returns false, the stream has been
-// reset.
+// admitDataFrame reports whether the stream s accepts a DATA frame. The
+// argument frame is the frame's total length, and the argument data is its
+// payload length. If it returns false, the stream has been reset.
 func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
@@ -378,8 +378,8 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	return true, nil
 }
 
-// consumeData copies payload of the current DATA frame from b to its stream's
-// queue and skips padding. It returns the number of bytes consumed.
+// consumeDataPayload copies payload of the current DATA frame from b to its
+// stream's queue and skips padding. It returns the number of bytes consumed.
 func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 	d := &c.reader.currentDataFrame
 	n := min(len(b), d.remaining)
@@ -402,8 +402,8 @@ func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 	return n + skip, nil
 }
 
-// endData finishes the current DATA frame if all of its payload and padding
-// have been read.
+// finishDataFrame finishes the current DATA frame if all of its payload and
+// padding have been read.
 func (c *Conn) finishDataFrame() {
 	d := &c.reader.currentDataFrame
 	if d.remaining > 0 || d.padding > 0 {

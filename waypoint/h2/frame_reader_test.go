@@ -80,7 +80,8 @@ type observedState struct {
 
 type observedStream struct {
 	headerBlockCount, bodyBytes, endStreamCount, trailerCount, resetCount int
-	sentBytes                                                             int // bytes sent with the peer's credit
+	// Bytes sent with the peer's credit.
+	sentBytes int
 }
 
 // reset records a stream reset. It clears the body count, because the data may
@@ -109,9 +110,9 @@ type scriptEvent struct {
 // zero-based index.
 func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 
-// newPeerScript returns a script that mixes DATA frames of the sizes long and
-// other with each kind of frame that a peer may send. Both sizes must be large
-// enough to be read directly into blocks.
+// newPeerScript returns a script that mixes large DATA frames with each kind of
+// frame that a peer may send. The two integer arguments are the sizes of the
+// DATA frames. Both must be large enough to be read directly into blocks.
 func newPeerScript(client bool, long, other int) *peerScript {
 	s := &peerScript{testsClient: client}
 	var b bytes.Buffer
@@ -210,8 +211,8 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	return s
 }
 
-// expectedAt returns the state that must be observed after the first at bytes
-// of the script have arrived.
+// expectedStateAt returns the state that must be observed once the script's
+// bytes up to the given offset have arrived.
 func (s *peerScript) expectedStateAt(at int) (v observedState) {
 	for _, e := range s.events {
 		if e.bytes > 0 {

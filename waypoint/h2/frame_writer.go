@@ -14,9 +14,9 @@ import (
 // time, so a connection buffers about 256 KiB.
 const maxPendingOutput = 128 << 10
 
-// An output is the sending half of a connection. It holds the frames that wait
-// for the writer goroutine, and the flow-control state that decides which
-// streams may add more.
+// A frameWriter is the sending half (the output) of a connection. It holds the
+// frames that wait for the writer goroutine, and the flow-control state that
+// decides which streams may add more.
 type frameWriter struct {
 	mu  sync.Mutex
 	buf *outputBuffer // nil when empty, to save memory
@@ -61,11 +61,11 @@ type outputBuffer struct{ b []byte }
 // copied.
 const maxSendDataSize = 32 << 10
 
-// outputSizes lists the size classes of output buffers. They fit a few header
-// blocks, the responses of one batch, a busy connection, and the most that a
-// body writer can queue (maxPendingOutput plus one frame). A buffer grows by
-// moving to the next class, so that both buffers can be reused. The pools hold
-// only memory and no state, so all connections share them.
+// outputBufferSizes lists the size classes of output buffers. They fit a few
+// header blocks, the responses of one batch, a busy connection, and the most
+// that a body writer can queue (maxPendingOutput plus one frame). A buffer
+// grows by moving to the next class, so that both buffers can be reused. The
+// pools hold only memory and no state, so all connections share them.
 var (
 	outputBufferSizes = [...]int{4 << 10, 16 << 10, 64 << 10, maxPendingOutput + maxSendDataSize + 4<<10}
 	outputBufferPools [len(outputBufferSizes)]sync.Pool
@@ -106,9 +106,9 @@ func (o *frameWriter) pendingBuffer() *outputBuffer {
 	return o.buf
 }
 
-// reserve makes room for n more bytes in the pending buffer. The caller must
-// hold o.mu. Small writes may skip reserve, because append grows the buffer if
-// necessary.
+// reserveBufferSpace makes room for n more bytes in the pending buffer. The
+// caller must hold o.mu. Small writes may skip reserve, because append grows
+// the buffer if necessary.
 func (o *frameWriter) reserveBufferSpace(n int) {
 	b := o.pendingBuffer()
 	if len(b.b)+n <= cap(b.b) {
@@ -165,16 +165,17 @@ func (o *frameWriter) wakeNextWaiter() {
 	}
 }
 
-// queueControl calls add to append a control frame to the output, without
-// waiting for room. It returns false if limit control frames are already
-// queued.
+// queueControlFrame appends a control frame to the output by calling the
+// callback add, without waiting for room. It returns false if the number of
+// queued control frames has already reached limit.
 func (o *frameWriter) queueControlFrame(limit int, add func(b []byte) []byte) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.queueControlFrameLocked(limit, add)
 }
 
-// queueControlLocked is like queueControl, but the caller must hold o.mu.
+// queueControlFrameLocked is like queueControlFrame, but the caller must hold
+// o.mu.
 func (o *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []byte) bool {
 	if o.err != nil || o.closing {
 		return true
@@ -235,8 +236,8 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 	}
 }
 
-// close calls last to append the final frame, and makes the writer stop once it
-// has flushed the pending output.
+// close appends the connection's final frame by calling the callback last, and
+// makes the writer goroutine stop once it has flushed the pending output.
 func (o *frameWriter) close(last func(b []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

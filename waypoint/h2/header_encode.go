@@ -15,8 +15,8 @@ import (
 const encoderTableSize = 4096
 
 // A headerEncoder encodes headers as HPACK header blocks. It is guarded by
-// output.mu, because blocks must be encoded in the order in which their frames
-// are sent.
+// frameWriter.mu, because blocks must be encoded in the order in which their
+// frames are sent.
 type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *frameWriter
@@ -149,10 +149,10 @@ func formatStatus(status int) string {
 	return statusDigits[i : i+3]
 }
 
-// An indexCache caches the encoding of headers that are in the HPACK table, so
-// that a repeated header costs only a comparison. Package hpack hashes the name
-// and value of each header twice, which was a seventh of the cost of a gRPC
-// call.
+// An hpackIndexCache caches the encoding of headers that are in the HPACK
+// table, so that a repeated header costs only a comparison. Package hpack
+// hashes the name and value of each header twice, which was a seventh of the
+// cost of a gRPC call.
 //
 // HPACK indexes count from the newest entry, so adding an entry invalidates the
 // whole cache (RFC 7541, 2.3.3). That is rare on an established connection,
@@ -204,9 +204,10 @@ func (m *hpackIndexCache) isHit(s *hpackIndexCacheSlot, name, value string) bool
 	return s.generation == m.generation && s.name == name && s.value == value
 }
 
-// record updates the cache after package hpack encoded a header as code. It
-// stores an indexed representation in s, and invalidates the cache if the
-// header was added to the table. It retains name and value.
+// record updates the cache after package hpack has encoded a header into the
+// bytes in the argument code. It stores an indexed representation in the slot
+// s, and invalidates the cache if the header was added to the HPACK table. It
+// retains name and value.
 func (m *hpackIndexCache) record(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
@@ -222,9 +223,9 @@ func (m *hpackIndexCache) record(s *hpackIndexCacheSlot, name, value string, cod
 
 func (m *hpackIndexCache) invalidate() { m.generation++ }
 
-// appendLiteral appends a header as a never-indexed literal (RFC 7541, 6.2.3).
-// It does not use Huffman coding, which would save a dozen bytes but cost both
-// sides more than encrypting and copying those bytes.
+// appendNeverIndexedLiteral appends a header as a never-indexed literal (RFC
+// 7541, 6.2.3). It does not use Huffman coding, which would save a dozen bytes
+// but cost both sides more than encrypting and copying those bytes.
 func appendNeverIndexedLiteral(b []byte, name, value string) []byte {
 	if i := staticNameIndex(name); i > 0 {
 		b = appendHPACKInt(b, 0x10, 4, i)
@@ -261,8 +262,8 @@ func staticNameIndex(name string) uint {
 }
 
 // appendHPACKInt appends n as an HPACK integer with a prefix of the given
-// number of bits (RFC 7541, 5.1). first holds the bits that precede the prefix
-// in the first byte.
+// number of bits (RFC 7541, 5.1). The argument first holds the bits that
+// precede the prefix in the first byte.
 func appendHPACKInt(b []byte, first byte, bits, n uint) []byte {
 	limit := uint(1)<<bits - 1
 	if n < limit {

@@ -24,9 +24,9 @@ type parkState struct {
 	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
 	// found the handler waiting.
 	waitingSince int64
-	// parkCount counts the goroutines that parked, and returnCount those that
-	// have returned from the handler. The last goroutine to return finishes the
-	// stream.
+	// parkCount counts the goroutines that parked, and handlerReturnCount those
+	// that have returned from the handler. The last goroutine to return
+	// finishes the stream.
 	parkCount, handlerReturnCount uint32
 }
 
@@ -39,8 +39,9 @@ type Parkable interface {
 	Park() (resume func())
 }
 
-// AwaitOrPark waits until Read would not block and returns false, unless
-// [Conn.ParkIdle] parks the stream first, in which case it returns true.
+// AwaitOrPark waits until Read would not block and returns false. It returns
+// true instead if [Conn.ParkIdle] first parks the stream, which means that the
+// idle handler must release its goroutine.
 //
 // After it returns true, the caller must return from the stream's handler
 // without using the stream again. The function returned by handler.Park is
@@ -73,8 +74,8 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	return true
 }
 
-// CloseIdle sets an idle timeout for AwaitOrPark. A wait that lasts longer than
-// after ends as if the peer had closed the tunnel. Zero means no timeout.
+// CloseIdle sets an idle timeout for AwaitOrPark. A wait that exceeds the given
+// duration ends as if the peer had closed the tunnel. Zero means no timeout.
 // ParkIdle enforces the timeout, so it may fire up to one ParkIdle interval
 // late.
 func (t tunnel) CloseIdle(after time.Duration) {

@@ -68,10 +68,10 @@ func (b *Budget) Grown() int64 { return b.windowGrowthBytes.Load() }
 
 // ScaleWindows adjusts the initial stream window to the number of in-flight
 // requests, so that their windows together use at most a quarter of the limit.
-// The chosen window stays valid for up to upTo requests. If usual is true, the
-// window has its normal size and also stays valid when the number of requests
-// falls. Each connection announces the new window with its next request or
-// response.
+// The result upTo is the largest number of requests for which the chosen window
+// stays valid. The result usual is true if the window has its normal size,
+// which also stays valid when the number of requests falls. Each connection
+// announces the new window with its next request or response.
 func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
@@ -89,9 +89,10 @@ func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 // [Options.InitialWindow].
 const normalInitialWindow = 64 << 10
 
-// initialWindow returns the initial window, in bytes, for the streams of a
-// connection whose configured window is usual. client indicates that the local
-// side opens the streams. A nil Budget returns usual.
+// initialWindow returns the initial stream window, in bytes, for a connection.
+// The argument usual is the connection's configured window, which a nil Budget
+// returns unchanged. The argument client is true if the local side opens the
+// streams.
 func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {
@@ -126,11 +127,12 @@ func (b *Budget) addTunnels(n int64) {
 	}
 }
 
-// Queued returns the number of bytes that have been received but not yet read.
+// QueuedBytes returns the number of bytes that have been received but not yet
+// read.
 func (b *Budget) QueuedBytes() int64 { return b.queuedBytes.Load() }
 
-// reserveGrowth reserves n bytes of window growth. It returns false if the
-// budget has no capacity for them.
+// reserveWindowGrowth reserves n bytes of window growth. It returns false if
+// the budget has no capacity for them.
 func (b *Budget) reserveWindowGrowth(n int64) bool {
 	if b == nil {
 		return true
@@ -159,7 +161,7 @@ func (b *Budget) addQueuedBytes(n int64) {
 }
 
 // Hold reserves n bytes for a part of a message that the caller retains after
-// reading it. It returns false if that would exceed [Budget.Capacity]. The
+// reading it. It returns false if that would exceed [Budget.HoldCapacity]. The
 // caller must call [Budget.Release] to free the reservation.
 func (b *Budget) Hold(n int64) bool {
 	if b == nil {
@@ -172,8 +174,8 @@ func (b *Budget) Hold(n int64) bool {
 	return true
 }
 
-// Capacity returns the most that Hold reserves in total, in bytes. It must not
-// be called on a nil Budget.
+// HoldCapacity returns the maximum number of bytes that [Budget.Hold] can
+// reserve in total. It must not be called on a nil Budget.
 func (b *Budget) HoldCapacity() int64 { return b.limit.Load() / 2 }
 
 // Release frees n bytes that were reserved by [Budget.Hold].
@@ -183,7 +185,7 @@ func (b *Budget) Release(n int64) {
 	}
 }
 
-// Held returns the number of bytes currently reserved by [Budget.Hold].
+// HeldBytes returns the number of bytes currently reserved by [Budget.Hold].
 func (b *Budget) HeldBytes() int64 { return b.heldBytes.Load() }
 
 // shouldShrinkWindows reports whether queued bytes exceed half the limit, in

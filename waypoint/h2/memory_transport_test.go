@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A memoryTransport is the in-memory transport of a scene.
+// A memoryTransport is the in-memory transport of the connection that a test
+// script drives.
 type memoryTransport struct {
 	onWrite                         func([]byte) // receives the written bytes
 	onClose                         func(string) // receives "closed" or "half-closed"

@@ -67,9 +67,9 @@ type Options struct {
 	// streams are allowed to finish. Zero means no limit.
 	MaxAge time.Duration
 
-	// MaxStreams is the total number of streams after which a server shuts the
-	// connection down gracefully. Streams that the client opens before it sees
-	// the GOAWAY are still served. Zero means no limit.
+	// MaxLifetimeStreams is the total number of streams after which a server
+	// shuts the connection down gracefully. Streams that the client opens
+	// before it sees the GOAWAY are still served. Zero means no limit.
 	MaxLifetimeStreams uint32
 
 	// PrefaceTimeout is how long to wait for the peer's first SETTINGS frame.
@@ -149,13 +149,13 @@ type Limits struct {
 	ResetBurst      int
 	ResetsPerSecond int
 
-	// ControlBurst and ControlsPerSecond limit the rate of frames that carry no
-	// data: PING (CVE-2019-9512), PRIORITY (CVE-2019-9513), SETTINGS
-	// (CVE-2019-9515), empty DATA and HEADERS (CVE-2019-9518), WINDOW_UPDATE,
-	// and frames of unknown type. Each setting counts as ten frames, because it
-	// may affect every stream. Each frame that carries data, in either
-	// direction, allows twenty more control frames, because peers that measure
-	// bandwidth send a PING once per round trip.
+	// ControlFrameBurst and ControlFramesPerSecond limit the rate of frames
+	// that carry no data: PING (CVE-2019-9512), PRIORITY (CVE-2019-9513),
+	// SETTINGS (CVE-2019-9515), empty DATA and HEADERS (CVE-2019-9518),
+	// WINDOW_UPDATE, and frames of unknown type. Each setting counts as ten
+	// frames, because it may affect every stream. Each frame that carries data,
+	// in either direction, allows twenty more control frames, because peers
+	// that measure bandwidth send a PING once per round trip.
 	//
 	// The defaults are 1,000 and 100. Envoy queues at most 1,000 control frames
 	// and allows ten WINDOW_UPDATEs for each of its DATA frames, which are half
@@ -163,14 +163,14 @@ type Limits struct {
 	ControlFrameBurst      int
 	ControlFramesPerSecond int
 
-	// MaxQueuedControls is the maximum number of control frames that may wait
-	// in the output while the peer is not reading. The default is 1,000, as in
-	// Envoy.
+	// MaxQueuedControlFrames is the maximum number of control frames that may
+	// wait in the output while the peer is not reading. The default is 1,000,
+	// as in Envoy.
 	MaxQueuedControlFrames int
 
-	// MaxInformational is the maximum number of 1xx responses to one request.
-	// Each one stays in memory until it is read, and more than a few are never
-	// useful. The default is 16.
+	// MaxInformationalResponses is the maximum number of 1xx responses to one
+	// request. Each one stays in memory until it is read, and more than a few
+	// are never useful. The default is 16.
 	MaxInformationalResponses int
 }
 
@@ -222,17 +222,17 @@ func (b *tokenBucket) take(n int) bool {
 
 func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
-// controlFramesPerData is the number of control frames that the peer may send
-// for each frame that carries data. A golang.org/x/net client that reads the
-// largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE for
-// the stream and one for the connection per read.
+// controlFramesPerDataFrame is the number of control frames that the peer may
+// send for each frame that carries data. A golang.org/x/net client that reads
+// the largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE
+// for the stream and one for the connection per read.
 const controlFramesPerDataFrame = 20
 
-// minEarningFrameSize is the minimum size, in bytes, at which a DATA frame
-// truncated by the peer's window earns the peer more control frames. Without
-// it, a peer could cause unlimited work by consuming a large response byte by
-// byte, because each WINDOW_UPDATE of 1 would trigger a frame that allows more
-// updates (CVE-2019-9511).
+// minTokenEarningFrameSize is the minimum size, in bytes, that a DATA frame
+// truncated by the peer's window must have to raise the peer's allowance of
+// control frames. Without this minimum, a peer could cause unlimited work by
+// consuming a large response byte by byte, because each WINDOW_UPDATE of 1
+// would trigger a frame that allows more updates (CVE-2019-9511).
 const minTokenEarningFrameSize = 1 << 10
 
 // maxEarnedTokens caps the control frames that a peer can earn from the DATA

@@ -52,9 +52,10 @@ const highRTTThreshold = 2 * time.Millisecond
 // remain infrequent.
 const maxCreditBatch = 256 << 10
 
-// creditAfterRead returns the credit to send to the peer after a read that left
-// queued bytes in the queue. It returns 0 until the credit reaches half the
-// window or maxCreditBatch.
+// creditAfterRead returns the flow-control credit to send to the peer after a
+// read. The argument queued is the number of bytes that remain in the receive
+// queue. It returns 0 until the credit reaches half the window or
+// maxCreditBatch.
 func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
 	if w.size-w.avail-int64(queued) < min(w.size/2, maxCreditBatch) {
@@ -108,8 +109,8 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	}
 }
 
-// targetForLowRTT returns the desired window size on a low-latency path, or 0
-// for no change.
+// targetSizeForLowRTT returns the desired window size on a low-latency path, or
+// 0 for no change.
 //
 // It doubles the window if half of it was read in less than a round trip. The
 // window then limits the sender and is below twice the bandwidth-delay product.
@@ -129,7 +130,7 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 	return 2 * w.size
 }
 
-// targetForHighRTT returns the desired window size on a high-latency path:
+// targetSizeForHighRTT returns the desired window size on a high-latency path:
 // eight times the data read per round trip, but at most four times the current
 // size.
 //
@@ -148,7 +149,7 @@ func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
 	return want
 }
 
-// release returns the window's growth to the budget when the stream ends.
+// releaseGrowth returns the window's growth to the budget when the stream ends.
 func (w *recvWindow) releaseGrowth(c *Conn) {
 	c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize))
 	w.size, w.streamEnded = min(w.size, w.initialSize), true

@@ -53,8 +53,8 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 	}
 }
 
-// adjustForIncrease returns the shortest of the recent PING round trips if it
-// is much longer than known. Otherwise it returns known.
+// adjustForRTTIncrease returns the shortest of the recent PING round trips if
+// it is much longer than knownRTT. Otherwise it returns knownRTT.
 func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbes[0].Load())
 	for i := range p.recentProbes {
@@ -108,8 +108,8 @@ func (c *Conn) maybeProbeRTT() {
 	c.out.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
-// recordData records that a DATA frame arrived, which allows maybeProbeRTT to
-// send the next PING.
+// recordDataReceived records that a DATA frame arrived, which allows
+// maybeProbeRTT to send the next PING.
 func (p *rttEstimator) recordDataReceived() {
 	if p.noDataSinceProbe.Load() {
 		p.noDataSinceProbe.Store(false)

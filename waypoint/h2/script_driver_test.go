@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// runCallLine runs a "!" line of a scene, which calls a method of the
+// runCallLine runs a "!" line of a test script, which calls a method of the
 // connection or of a stream.
 func (sc *scriptRunner) runCallLine(words []string) {
 	id, err := strconv.ParseUint(words[0], 10, 32)
@@ -96,8 +96,9 @@ func (sc *scriptRunner) callConn(verb, arg string) (result any) {
 	return result
 }
 
-// A streamDriver performs a scene's calls on one stream of the connection under
-// test. A call that succeeds immediately and has no result produces no output.
+// A streamDriver performs a test script's calls on one stream of the connection
+// under test. A call that succeeds immediately and has no result produces no
+// output.
 type streamDriver struct {
 	blockInPark             bool // until the "go-on" command
 	runner                  *scriptRunner
@@ -105,7 +106,7 @@ type streamDriver struct {
 	stream                  *Stream
 	commands                chan string // for a server's handler
 	bytesRead, bytesWritten atomic.Int64
-	blockedCalls            map[string]bool // guarded by scene.mu
+	blockedCalls            map[string]bool // guarded by scriptRunner.mu
 }
 
 func (sc *scriptRunner) newDriver(id uint32, s *Stream) *streamDriver {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// A scenePeer is the remote end of a scene's connection. It writes and reads
-// frames with golang.org/x/net/http2.
+// A scriptedPeer is the remote end of a test script's connection. It writes and
+// reads frames with golang.org/x/net/http2.
 type scriptedPeer struct {
 	runner            *scriptRunner
 	fixture           *frameFixture // writes frames into staged
@@ -51,8 +51,8 @@ func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
 	return p
 }
 
-// patternBytes returns n bytes of the test body, starting at offset from. The
-// pattern has a prime period, which exposes lost, duplicated or reordered
+// patternBytes returns n bytes of the test body, starting at the given offset.
+// The pattern has a prime period, which exposes lost, duplicated or reordered
 // bytes.
 func patternBytes(from, n int) []byte {
 	const period = 251
@@ -242,7 +242,7 @@ func (p *scriptedPeer) describeFragment(b []byte, last bool) (text string) {
 	return text
 }
 
-// abbreviateXRun replaces a long trailing run of "x" in s with the scene
+// abbreviateRepeatedX replaces a long trailing run of "x" in s with the script
 // notation "x*N".
 func abbreviateRepeatedX(s string) string {
 	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {

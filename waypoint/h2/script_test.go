@@ -22,10 +22,10 @@ import (
 // block, and when.
 //
 //	# title
-//	server ..., client ...   the role under test and its options (scene.applyOption)
-//	> ...     an action of the peer (scene.runPeerLine); frames separated by ";" arrive together
-//	! ...     a call on the connection (scene.callConn), or on a stream if the
-//	          line starts with its ID (streamDriver.call)
+//	server ..., client ...   the role under test and its options (scriptRunner.applyOption)
+//	> ...     an action of the peer (scriptRunner.runPeerLine); frames separated by ";" arrive together
+//	! ...     a call on the connection (scriptRunner.callConn), or on a stream if the
+//	          line starts with its ID (streamDriver.runStreamCall)
 //	  < ...   a frame that the connection sends
 //	  = ...   the result of a call, or a callback
 //	  ~ ...   the counters that changed
@@ -61,8 +61,8 @@ func TestScenes(t *testing.T) {
 	}
 }
 
-// runScene runs the scene in text and returns it with the expected output
-// replaced by the actual output.
+// runScript runs the test script in text and returns it with the expected
+// output replaced by the actual output.
 func runScript(t *testing.T, text string) string {
 	var out []string
 	var sc *scriptRunner
@@ -111,7 +111,7 @@ type scriptRunner struct {
 	counters  map[string]int64
 }
 
-// An outputLine is one line of a scene's actual output.
+// An outputLine is one line of a test script's actual output.
 type outputLine struct {
 	elapsed time.Duration
 	stream  uint32
@@ -217,7 +217,7 @@ func (sc *scriptRunner) recordf(stream uint32, format string, args ...any) {
 	})
 }
 
-// outcome returns the output produced by the last script line. It sorts
+// takeOutputLines returns the output produced by the last script line. It sorts
 // concurrent events by stream, with connection-level frames last.
 func (sc *scriptRunner) takeOutputLines() (lines []string) {
 	synctest.Wait()
@@ -271,7 +271,7 @@ func (sc *scriptRunner) changedCounters() (changed string) {
 	return changed
 }
 
-// finish closes the connection and verifies that it leaked nothing.
+// closeAndCheckLeaks closes the connection and verifies that it leaked nothing.
 func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.Close(nil)
 	synctest.Wait()

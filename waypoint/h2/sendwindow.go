@@ -14,28 +14,31 @@ package h2
 // been read, so a tunnel with small responses gets no credit for thousands of
 // requests. Such a tunnel is distinguished from a stalled one by the data that
 // its client sends, because a client that sends another request has read the
-// previous response. See inferPeerReads.
+// previous response. See estimatePeerReadBytes.
 
-// A windowShare holds the thresholds by which a connection's send window is
-// divided among streams. It is guarded by Conn.out.mu. The limit for a stream
-// depends on the highest mark that the remaining window exceeds:
-//
-//	mark         part of window    limit for one stream
-//	reserveMark  1/2, or 1/8       none; but half its own window if other streams
-//	                               are busy and it has never received credit
-//	fairMark     1/6               in flight: no more than it leaves above the mark
-//	pageMark     1/32              in flight: pageQuota
-//	strictMark   1/4 of pageMark   in flight: smallQuota
-//	0                              smallQuota, counting all uncredited bytes as
-//	                               in flight even if the peer has read them
+// A sendWindowSharing holds the thresholds by which a connection's send window
+// is divided among streams. It is guarded by Conn.out.mu. The limit for one
+// stream depends on the highest threshold that the remaining window exceeds:
+//   - reserveThreshold (1/2 or 1/8 of the window): there is no limit, except
+//     that a stream that has never received credit may use only half its own
+//     window if other streams are busy.
+//   - fairShareThreshold (1/6 of the window): the stream may have no more bytes
+//     in flight than it leaves above the threshold.
+//   - mediumQuotaThreshold (1/32 of the window): the stream may have
+//     mediumStreamQuota bytes in flight.
+//   - smallQuotaThreshold (1/4 of mediumQuotaThreshold): the stream may have
+//     smallStreamQuota bytes in flight.
+//   - Zero: the limit is also smallStreamQuota, but all uncredited bytes count
+//     as in flight even if the peer has read them.
 //
 // As a result, ten stalled streams leave more than 2 MiB of ztunnel's 16 MiB,
 // and any number of them leave enough for small messages.
 type sendWindowSharing struct {
-	maxConnWindow                                                                   int64 // largest connection window seen
+	// Largest connection window seen.
+	maxConnWindow                                                                   int64
 	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
 	mediumStreamQuota, smallStreamQuota                                             int64
-	// maxGrant is the largest credit that any stream has received in one
+	// maxWindowUpdate is the largest credit that any stream has received in one
 	// WINDOW_UPDATE. The peer may have read this much without returning credit
 	// yet.
 	maxWindowUpdate int64
@@ -52,8 +55,8 @@ const (
 	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
-// updateMarks recomputes the marks and quotas if window is the largest
-// connection window seen so far.
+// updateThresholds recomputes the thresholds and per-stream quotas if window is
+// the largest connection window seen so far.
 //
 // A single stream may use slightly more than half of the window, because
 // receivers return connection credit only after reading half of it (nghttp2,
@@ -98,9 +101,9 @@ func (s *Stream) sendAllowance() int64 {
 		min(left, h.smallStreamQuota-sent))
 }
 
-// inferPeerReads updates the estimate of how much of the stream's uncredited
-// data the peer has read. It is called before each write. The caller must hold
-// out.mu.
+// estimatePeerReadBytes updates the estimate of how much of the stream's
+// uncredited data the peer has read. It is called before each write. The caller
+// must hold out.mu.
 //
 // In a request-response exchange, new data from the peer shows that it has read
 // the earlier responses. That data may have crossed the latest response in
@@ -135,9 +138,9 @@ func (s *Stream) addSendCredit(n int64) {
 	w.creditCond.Signal()
 }
 
-// waitForShare blocks a stream that has used up its share of the connection
-// window until the peer returns stream or connection credit. The caller must
-// hold out.mu.
+// waitForWindowShare blocks a stream that has used up its share of the
+// connection window until the peer returns stream or connection credit. The
+// caller must hold out.mu.
 func (s *Stream) waitForWindowShare() {
 	o := &s.conn.out
 	o.wakeNextWaiter()
@@ -146,7 +149,7 @@ func (s *Stream) waitForWindowShare() {
 	o.windowSharing.waitingStreams--
 }
 
-// wakeShareWaiters wakes the streams blocked in waitForShare after the
+// wakeShareWaiters wakes the streams blocked in waitForWindowShare after the
 // connection's send window has increased. The caller must hold out.mu.
 func (c *Conn) wakeShareWaiters() {
 	if c.out.windowSharing.waitingStreams == 0 {

@@ -26,7 +26,7 @@ type manualCreditClient struct {
 	headerBlockBuf       bytes.Buffer
 	enc                  *hpack.Encoder
 	nextID               uint32
-	dataFrames           chan *http2.DataFrame // frames of streams from firstWatchedID
+	dataFrames           chan *http2.DataFrame // frames of streams from firstWatchedStreamID
 	firstWatchedStreamID atomic.Uint32
 	firstStreamBytes     atomic.Int64 // received on stream 1
 }

@@ -15,9 +15,9 @@ import (
 )
 
 // TestMaxStreamsDrainsConnection verifies that a server sends two GOAWAY frames
-// when the client reaches Options.MaxStreams, and serves the streams that
-// arrive between them. Like Rust's h2, the test client acknowledges the PING
-// after the first GOAWAY before it sends a queued request.
+// when the client reaches Options.MaxLifetimeStreams, and serves the streams
+// that arrive between them. Like Rust's h2, the test client acknowledges the
+// PING after the first GOAWAY before it sends a queued request.
 func TestMaxStreamsDrainsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)

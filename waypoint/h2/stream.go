@@ -55,8 +55,8 @@ type recvState struct {
 
 	head        *message.Head // returned by the next ReadHead
 	queuedHeads []queuedHead  // returned after head
-	// limitErr is set on a server if the request headers exceeded a limit.
-	// ReadHead returns it together with the incomplete headers.
+	// headerLimitErr is set on a server if the request headers exceeded a
+	// limit. ReadHead returns it together with the incomplete headers.
 	headerLimitErr *message.MalformedError
 
 	data    chunkQueue
@@ -65,8 +65,8 @@ type recvState struct {
 
 	onReset         func(*message.ResetError)
 	unreportedReset *message.ResetError // occurred before OnReset was called
-	// callbackDone is closed when the onReset callback returns. It is nil if
-	// the callback has not been called.
+	// resetCallbackDone is closed when the onReset callback returns. It is nil
+	// if the callback has not been called.
 	resetCallbackDone chan struct{}
 
 	window              recvWindow
@@ -105,13 +105,13 @@ type sendState struct {
 	// number of bytes that have been sent but not yet credited.
 	peakWindow int64
 	// peerReadBytes is the number of uncredited bytes that the peer is assumed
-	// to have read. See inferPeerReads.
+	// to have read. See estimatePeerReadBytes.
 	peerReadBytes int64
 	// sentBeforeReply is the number of uncredited bytes that had been sent when
 	// the latest reply to the peer began.
 	sentBeforeReply int64
-	// framesAtReply is the value of Stream.dataFramesReceived when the latest
-	// reply began.
+	// framesReceivedAtReply is the value of Stream.dataFramesReceived when the
+	// latest reply began.
 	framesReceivedAtReply uint32
 	creditReceived        bool // at least one WINDOW_UPDATE arrived
 
@@ -306,9 +306,9 @@ func notSentError(cause error) error {
 
 var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 
-// waitWritable blocks until s may append a frame, which is a DATA frame if data
-// is true and a HEADERS frame otherwise. It returns an error if the stream can
-// no longer write. The caller must hold out.mu.
+// waitWritable blocks until s may append a frame to the output. The argument
+// data is true for a DATA frame and false for a HEADERS frame. It returns an
+// error if the stream can no longer write. The caller must hold out.mu.
 func (s *Stream) waitWritable(data bool) error {
 	o, w := &s.conn.out, &s.send
 	for {
@@ -410,10 +410,10 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 	return err
 }
 
-// tryQueueBlock queues before, b and after as one DATA frame without copying b.
-// It returns false if b is not a large chunk from this package, if the
-// transport has no bulk support, or if the frame exceeds the send windows or
-// the peer's frame size.
+// tryQueueZeroCopy queues the block b, between the byte slices before and
+// after, as one DATA frame without copying b. It returns false if b is not a
+// large chunk from this package, if the transport has no bulk support, or if
+// the frame exceeds the send windows or the peer's frame size.
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.out
 	k, ok := b.(*chunk)
@@ -547,9 +547,9 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	o.wakeWriter()
 }
 
-// finishHeaderBlock sets the length of the HEADERS frame at offset at in b. If
-// the block exceeds maxFrame bytes, it moves the excess into CONTINUATION
-// frames.
+// finishHeaderBlock sets the length of the HEADERS frame that starts at the
+// given offset in b. If the header block exceeds maxFrame bytes, it moves the
+// excess into CONTINUATION frames.
 func finishHeaderBlock(b *outputBuffer, at int, id uint32, maxFrame int) {
 	length := len(b.b) - at - frameHeaderLen
 	if length <= maxFrame {

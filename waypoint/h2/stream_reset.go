@@ -128,8 +128,8 @@ func (s *Stream) fail(e *message.ResetError) {
 	}
 }
 
-// A keepMode specifies which received data remains readable after a stream is
-// reset.
+// A resetKeepMode specifies which received data remains readable after a stream
+// is reset.
 type resetKeepMode uint8
 
 const (
@@ -139,8 +139,8 @@ const (
 )
 
 // failOperations makes all methods of s fail with e, except for reads of the
-// data that keep preserves. If rst is true, it queues RST_STREAM as the
-// stream's last frame.
+// received data that the given resetKeepMode preserves. If rst is true, it
+// queues RST_STREAM as the stream's last frame.
 func (s *Stream) failOperations(e *message.ResetError, rst bool, keep resetKeepMode) {
 	r := &s.recv
 	r.mu.Lock()
@@ -220,16 +220,16 @@ const (
 	causeLocalReset
 )
 
-// closedStreams remembers how the most recent streams were closed. Locally
-// reset streams have a separate ring, so that streams that complete normally do
-// not evict them. Late frames on a locally reset stream must not be treated as
-// errors.
+// closedStreamHistory remembers how the most recent streams were closed.
+// Locally reset streams have a separate ring, so that streams that complete
+// normally do not evict them. Late frames on a locally reset stream must not be
+// treated as errors.
 type closedStreamHistory struct {
 	localResets, otherCloses streamIDRing
 }
 
-// An idRing is a ring buffer of stream IDs. It holds the streams of two full
-// connections, which is the number that may still have frames in transit.
+// A streamIDRing is a ring buffer of stream IDs. It holds the streams of two
+// full connections, which is the number that may still have frames in transit.
 type streamIDRing struct {
 	ids  []uint32
 	next int
@@ -238,8 +238,8 @@ type streamIDRing struct {
 const idRingSize = 256
 
 // add stores id in the ring and overwrites the oldest entry if the ring is
-// full. The lowest bit of a client's stream ID is always 1, so closedStreams
-// clears it to mark causePeerReset.
+// full. The lowest bit of a client's stream ID is always 1, so
+// closedStreamHistory clears it to mark causePeerReset.
 func (r *streamIDRing) add(id uint32) {
 	if len(r.ids) < idRingSize {
 		r.ids = append(r.ids, id)

@@ -29,8 +29,8 @@ const (
 	// maxIdleWorkers is the maximum number of idle workers, which together hold
 	// 2 MiB of stacks.
 	maxIdleWorkers = 256
-	// trimInterval is how long a worker may stay unused before it exits. It
-	// equals the time after which an idle tunnel releases its goroutine.
+	// workerTrimInterval is how long a worker may stay unused before it exits.
+	// It equals the time after which an idle tunnel releases its goroutine.
 	workerTrimInterval = time.Second
 )
 

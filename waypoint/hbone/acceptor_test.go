@@ -19,8 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A testPort is an acceptor together with its in-memory listener. It runs on a
-// simulated clock that advances only when all goroutines are blocked.
+// A testAcceptor is an acceptor together with its in-memory listener. It runs
+// on a simulated clock that advances only when all goroutines are blocked.
 type testAcceptor struct {
 	*Acceptor
 	t             *testing.T
@@ -54,7 +54,7 @@ func (p *testAcceptor) Close() error {
 
 func (p *testAcceptor) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 
-// withTestPort runs f with an acceptor that accepts every CONNECT. It then
+// withTestAcceptor runs f with an acceptor that accepts every CONNECT. It then
 // checks that no connection is still counted and no goroutine has leaked.
 func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAcceptor)) {
 	t.Helper()
@@ -310,8 +310,8 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 }
 
 // TestIdleTunnelsAreParked verifies that an idle tunnel releases its goroutine
-// after one to two seconds. OnParked must be called for that, and for the
-// tunnels of a closed connection.
+// after one to two seconds. OnTunnelsParked must be called for that, and for
+// the tunnels of a closed connection.
 func TestIdleTunnelsAreParked(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnTunnelsParked = func(n int) { p.recordEvent(n) }
@@ -368,7 +368,7 @@ func TestDrainTiming(t *testing.T) {
 	})
 }
 
-// nopSleeper is an [h2.Parkable] that does nothing when its tunnel is resumed.
+// nopParkable is an [h2.Parkable] that does nothing when its tunnel is resumed.
 type nopParkable struct{}
 
 func (nopParkable) Park() func() { return func() {} }

@@ -342,8 +342,9 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	}
 }
 
-// TestOnParkedCountsAbandonedTunnels verifies that OnParked counts the tunnels
-// of a disconnected client, so that their memory can be returned to the system.
+// TestOnParkedCountsAbandonedTunnels verifies that OnTunnelsParked counts the
+// tunnels of a disconnected client, so that their memory can be returned to the
+// system.
 func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {

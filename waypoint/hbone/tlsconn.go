@@ -141,14 +141,14 @@ func (c *TLSConn) NetConn() net.Conn {
 	return c.Conn.NetConn()
 }
 
-// maxBatchSize is the number of bytes at which a batch is written with one
-// system call. It is the amount that the kernel segments into packets at once
-// (GSO).
+// maxRecordBatchBytes is the number of bytes at which a batch is written with
+// one system call. It is the amount that the kernel segments into packets at
+// once (GSO).
 const maxRecordBatchBytes = 64 << 10
 
-// batchBufferPool holds buffers with space for maxBatchSize bytes plus one more
-// record, including its header and tag. The buffers carry no state between
-// uses.
+// batchBufferPool holds buffers with space for maxRecordBatchBytes bytes plus
+// one more record, including its header and tag. The buffers carry no state
+// between uses.
 var batchBufferPool = sync.Pool{New: func() any {
 	return new(make([]byte, 0, maxRecordBatchBytes+maxRecordSize+256))
 }}

@@ -70,8 +70,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
-// copyMixed copies from src to dst, mostly in blocks and occasionally with
-// Read.
+// copyBlocksAndReads copies from src to dst, mostly in blocks and occasionally
+// with Read.
 func copyBlocksAndReads(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {

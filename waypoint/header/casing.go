@@ -7,8 +7,8 @@ package header
 type CaseFormat struct {
 	// If Preserve is true, received messages record the original case of their
 	// header names, and are forwarded with that case (preserve_case). If
-	// ProperCaseAdded is also true, headers that are added later are written
-	// Like-This.
+	// ProperCaseAddedHeaders is also true, headers that are added later are
+	// written Like-This.
 	Preserve, ProperCaseAddedHeaders bool
 	// If ProperCase is true, names are written Like-This in messages that did
 	// not record their original case (proper_case_words).
@@ -32,8 +32,9 @@ func NewNameCasing(properOthers bool) *NameCasing {
 	return &NameCasing{original: map[string]string{}, properCase: properOthers}
 }
 
-// Add records that the name lower was received as written. As in Envoy, the
-// first form of a repeated name is used.
+// Add records the original spelling of a header name. The argument lower is the
+// name in lower case, and the argument written is the name as it was received.
+// As in Envoy, the first spelling of a repeated name is used.
 func (s *NameCasing) Add(lower, written string) {
 	if _, ok := s.original[lower]; !ok {
 		s.original[lower] = written

@@ -16,10 +16,12 @@ import (
 )
 
 const (
-	// Step is the interval that one [Point] covers. At this resolution, a chart
-	// has a useful shape within a minute of the first request.
+	// SampleInterval is the interval that one [Point] covers. At this
+	// resolution, a chart has a useful shape within a minute of the first
+	// request.
 	SampleInterval = 5 * time.Second
-	// Length is the number of points per Service, which cover 15 minutes.
+	// PointsPerSeries is the number of points per Service, which cover 15
+	// minutes.
 	PointsPerSeries = 180
 	// maxServices limits memory use to about 20 MB. Further Services have no
 	// history until others become idle.
@@ -27,7 +29,7 @@ const (
 )
 
 // A Point summarizes the requests and TCP sessions that completed in one
-// [Step].
+// [SampleInterval].
 type Point struct {
 	// Requests includes Errors and Denied.
 	Requests uint32 `json:"requests,omitempty"`
@@ -48,7 +50,8 @@ type Series struct {
 	Changes []time.Time `json:"changes,omitempty"`
 }
 
-// A Report is the history of some Services. It is the response of /history.
+// A Report is the recent traffic history of a set of Services. It is the
+// response of the /history admin endpoint.
 type Report struct {
 	End         time.Time `json:"end,omitzero"`
 	StepSeconds float64   `json:"step_seconds"`
@@ -72,7 +75,7 @@ type Recorder struct {
 }
 
 // Observe records a completed request or TCP session. The caller passes the
-// same handle for all records of one filter chain.
+// same handle for all telemetry records of one filter chain.
 func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
 	if h == nil {
 		return
@@ -85,9 +88,9 @@ func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
 	s.countRecord(r)
 }
 
-// hostOf returns the host in the name of a Service's filter chain or cluster,
-// which istiod formats as "inbound-vip|80|http|HOST". It returns "" for other
-// names.
+// serviceHostFromName returns the host in the name of a Service's filter chain
+// or cluster, which istiod formats as "inbound-vip|80|http|HOST". It returns ""
+// for other names.
 func serviceHostFromName(name string) string {
 	if i := strings.LastIndexByte(name, '|'); i >= 0 {
 		return name[i+1:]
@@ -95,8 +98,8 @@ func serviceHostFromName(name string) string {
 	return ""
 }
 
-// lookUp returns the counters for a filter chain, and starts sampling if they
-// are the first.
+// countersForChain returns the counters of a filter chain's Service. It starts
+// periodic sampling if this is the first Service that the Recorder tracks.
 func (h *Recorder) countersForChain(chain string) *serviceCounters {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -118,8 +121,8 @@ func (h *Recorder) countersForChain(chain string) *serviceCounters {
 	return s
 }
 
-// sample appends a point to every Service, and drops the Services whose whole
-// history is empty.
+// sampleAllServices appends a point to every Service, and drops the Services
+// whose whole history is empty.
 func (h *Recorder) sampleAllServices() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -145,8 +148,8 @@ func (h *Recorder) IsEmpty() bool {
 	return len(h.services) == 0
 }
 
-// MarkChange records that the filter chain or cluster with the given name has
-// changed.
+// RecordConfigChange records that the filter chain or cluster with the given
+// name has changed.
 func (h *Recorder) RecordConfigChange(name string) {
 	now := time.Now()
 	h.mu.Lock()
@@ -157,7 +160,8 @@ func (h *Recorder) RecordConfigChange(name string) {
 	}
 }
 
-// appendChange appends now unless the last change is less than a step old.
+// appendChangeTime appends the current time to the list of configuration change
+// times, unless the last entry is less than [SampleInterval] old.
 func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
 	if n := len(changes); n > 0 && now.Sub(changes[n-1]) < SampleInterval {
 		return changes
@@ -165,7 +169,8 @@ func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
 	return append(recentChanges(changes, now), now)
 }
 
-// recent returns a copy of the changes that are within the history.
+// recentChanges returns a copy of the configuration change times that fall
+// within the retained history.
 func recentChanges(changes []time.Time, now time.Time) []time.Time {
 	var out []time.Time
 	for _, at := range changes {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Merge combines the reports of several replicas. It adds their counts and
-// takes the highest P99. Replicas sample at different moments, so their points
-// are aligned to within one step.
+// MergeReports combines the reports of several replicas. It adds their counts
+// and takes the highest P99. Replicas sample at different moments, so their
+// points are aligned to within one step.
 func MergeReports(reports []Report) *Report {
 	merged := &Report{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {
@@ -23,7 +23,7 @@ func MergeReports(reports []Report) *Report {
 	return merged
 }
 
-// addPoints adds two series that end at the same time.
+// addPoints adds the points of two time series that end at the same time.
 func addPoints(a, b []Point) []Point {
 	if len(a) < len(b) {
 		a, b = b, a
@@ -36,8 +36,8 @@ func addPoints(a, b []Point) []Point {
 	return sum
 }
 
-// mergeChanges returns the sorted union of a and b. Changes less than a step
-// apart count as the same push.
+// mergeChanges returns the sorted union of two lists of configuration change
+// times. Changes less than [SampleInterval] apart count as the same push.
 func mergeChanges(a, b []time.Time) []time.Time {
 	var merged []time.Time
 	for _, at := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), time.Time.Compare) {

@@ -16,14 +16,14 @@ const (
 	numLatencyBuckets = 31 * bucketsPerOctave
 )
 
-// A Handle caches the counters of a filter chain's Service, which saves a map
-// lookup per request. The zero value is ready to use.
+// A ServiceHandle caches the counters of a filter chain's Service, which saves
+// a map lookup per request. The zero value is ready to use.
 type ServiceHandle struct {
 	service atomic.Pointer[serviceCounters]
 }
 
-// service holds the current counters and the past points of one Service. The
-// Recorder's mutex guards the fields that are not atomic.
+// serviceCounters holds the current counters and the past points of one
+// Service. The Recorder's mutex guards the fields that are not atomic.
 type serviceCounters struct {
 	// retired is set when the Recorder drops the Service.
 	retired atomic.Bool
@@ -57,19 +57,21 @@ func (s *serviceCounters) countRecord(r *telemetry.Record) {
 	s.requestLatencyBuckets[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
 }
 
-// bucketOf returns the bucket for a duration in microseconds.
+// latencyBucketOf returns the index of the latency histogram bucket for a
+// duration in microseconds.
 func latencyBucketOf(micros uint32) int {
 	shift := max(bits.Len32(micros)-3, 0)
 	return shift*bucketsPerOctave + int(micros>>shift)
 }
 
-// upperBound returns the longest duration in a bucket, in microseconds.
+// bucketUpperBound returns the longest duration in a bucket, in microseconds.
 func bucketUpperBound(bucket int) uint32 {
 	shift := max(bucket/bucketsPerOctave-1, 0)
 	return uint32(uint64(bucket-shift*bucketsPerOctave+1)<<shift - 1)
 }
 
-// sample appends a point and resets the counters.
+// appendPointAndReset appends a [Point] with the current counts to the
+// Service's history and resets the counters.
 func (s *serviceCounters) appendPointAndReset() {
 	p := Point{Denied: s.denied.Swap(0), Errors: s.sessions[1].Swap(0)}
 	p.Requests = p.Denied + p.Errors + s.sessions[0].Swap(0)

@@ -40,7 +40,7 @@ const (
 
 // SourceConfig specifies how the workload obtains its certificate.
 type SourceConfig struct {
-	// Root is the directory against which relative paths are resolved. The
+	// RootDir is the directory against which relative paths are resolved. The
 	// default is ".".
 	RootDir string
 	Log     *slog.Logger // if nil, logs are discarded
@@ -116,7 +116,7 @@ type credentialParts struct{ keyPair, roots bool }
 
 var allCredentials = credentialParts{keyPair: true, roots: true}
 
-// A hybridSource is a [Source] that reads the mounted credentials from files
+// A fileAndCASource is a [Source] that reads the mounted credentials from files
 // and obtains the rest from the CA.
 type fileAndCASource struct {
 	files *fileSource

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A commonContext is a compiled CommonTlsContext. It is the part that
+// A commonTLSContext is a compiled CommonTlsContext. It is the part that
 // [ServerContext] and [ClientContext] share.
 type commonTLSContext struct {
 	store  *Store
@@ -94,7 +94,7 @@ func (r *verifierSource) mergeSecret(sec *secret) (*peerVerifier, error) {
 
 const commonFieldPath = "common_tls_context"
 
-// compileCommon compiles ctx and marks the secrets that it refers to as
+// compileCommonContext compiles ctx and marks the secrets that it refers to as
 // required. outer is the upstream or downstream context that contains ctx, and
 // is checked for unsupported fields.
 func (s *Store) compileCommonContext(

@@ -19,7 +19,7 @@
 // The package makes these guarantees:
 //   - A missing secret never disables verification. Handshakes fail if a secret
 //     has not arrived, has an invalid:// name, or has been discarded by
-//     [Store.Retain].
+//     [Store.RetainXDSSecrets].
 //   - A TLS context with an unknown field is rejected as a whole.
 //   - Go's certificate verification is disabled only where
 //     [verifier.verifyPeer] replaces it. Envoy verifies a chain without a host

@@ -9,8 +9,8 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// resyncInterval is how often watched files are reloaded even without an event.
-// This covers directories that appear late, bind mounts and lost events.
+// fileResyncInterval is how often watched files are reloaded even without an
+// event. This covers directories that appear late, bind mounts and lost events.
 // Reading a few small files is cheap.
 const fileResyncInterval = 10 * time.Second
 

@@ -106,9 +106,9 @@ func compileSANMatcher(
 	return out, nil
 }
 
-// dnsNameMatch reports whether the host name want matches the certificate's DNS
-// name have, ignoring case. have may start with a whole-label wildcard (RFC
-// 9525, section 6.3). Envoy also accepts wildcards inside a label, such as
+// dnsNameMatch reports whether hostName matches certName, a DNS name from a
+// certificate, ignoring case. certName may start with a whole-label wildcard
+// (RFC 9525, section 6.3). Envoy also accepts wildcards inside a label, such as
 // "w*.example.com". The RFC has withdrawn those, and they do not match here.
 func dnsNameMatch(hostName, certName string) bool {
 	hostName, certName = strings.ToLower(hostName), strings.ToLower(certName)

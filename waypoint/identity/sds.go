@@ -150,9 +150,9 @@ func applyCertificateSecret(store *Store, in *tlsv3.Secret) error {
 	return store.SetWorkloadCertificate(chain, key)
 }
 
-// applyRootsSecret stores the trust bundle from the SDS secret in. The secret
-// holds either the roots of the mesh or, with the SPIFFE validator, the roots
-// of several trust domains.
+// applyRootsSecret stores the trust bundle from an SDS secret. The secret holds
+// either the roots of the mesh or, with the SPIFFE validator, the roots of
+// several trust domains.
 func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
 	v := in.GetValidationContext()
 	custom := v.GetCustomValidatorConfig()

@@ -39,8 +39,8 @@ type secret struct {
 	domainRoots  trustDomainRoots                    // nil if all anchors apply to all domains
 }
 
-// newSecret parses and validates the tls.v3.Secret in. Files that it refers to
-// are read once and are not watched.
+// newSecret parses and validates an Envoy tls.v3.Secret message. Files that the
+// message refers to are read once and are not watched.
 func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*secret, error) {
 	if err := checkSupportedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)

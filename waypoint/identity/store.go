@@ -18,7 +18,7 @@ import (
 
 // StoreOptions configures a [Store]. The zero value is usable.
 type StoreOptions struct {
-	// Root is the directory against which relative paths are resolved. The
+	// RootDir is the directory against which relative paths are resolved. The
 	// default is ".". In the container, that is "/", the working directory of
 	// Istio's image.
 	RootDir string
@@ -107,9 +107,9 @@ func (s *Store) entryLocked(name string) *secretEntry {
 	return e
 }
 
-// Require marks the named secret as required. The store then loads and watches
-// a file-based secret, and [Store.Secrets] lists the secret even before it
-// arrives. Compiling a TLS context marks all of its secrets as required.
+// RequireSecret marks the named secret as required. The store then loads and
+// watches a file-based secret, and [Store.Secrets] lists the secret even before
+// it arrives. Compiling a TLS context marks all of its secrets as required.
 func (s *Store) RequireSecret(name string) { s.getOrCreateEntry(name, true) }
 
 func (e *secretEntry) load() (*secret, error) {
@@ -171,8 +171,8 @@ func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 	return s.setSecret(name, version, sec)
 }
 
-// setSecret parses in and makes it the current version of the named secret. It
-// notifies subscribers unless the secret is unchanged.
+// setSecret parses an Envoy Secret message and makes it the current version of
+// the named secret. It notifies subscribers unless the secret is unchanged.
 func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
 	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
@@ -182,10 +182,10 @@ func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 }
 
 // MarkXDSSecretRemoved records that xDS has removed the named secret. As in
-// Envoy, the last version stays active until [Store.Retain] shows that the
-// configuration no longer refers to it. istiod removes the secrets that it is
-// not authorized to read, which also happens when an access review fails
-// temporarily.
+// Envoy, the last version stays active until [Store.RetainXDSSecrets] shows
+// that the configuration no longer refers to it. istiod removes the secrets
+// that it is not authorized to read, which also happens when an access review
+// fails temporarily.
 func (s *Store) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return
@@ -199,9 +199,9 @@ func (s *Store) MarkXDSSecretRemoved(name string) {
 	}
 }
 
-// Retain discards all xDS secrets except those in names, which must list the
-// secrets that the configuration refers to. A discarded secret must be pushed
-// again before it can be used.
+// RetainXDSSecrets discards all xDS secrets except those in names, which must
+// list the secrets that the configuration refers to. A discarded secret must be
+// pushed again before it can be used.
 func (s *Store) RetainXDSSecrets(names []string) {
 	for _, e := range s.sortedEntries() {
 		if !isLocalSecret(e.name) && !slices.Contains(names, e.name) && e.current.Swap(nil) != nil {
@@ -210,8 +210,8 @@ func (s *Store) RetainXDSSecrets(names []string) {
 	}
 }
 
-// announceVersion logs the skipped roots of the new version sec and notifies
-// subscribers. The caller must not hold s.mu.
+// announceSecretVersion logs the skipped roots of the new version sec and
+// notifies subscribers. The caller must not hold s.mu.
 func (s *Store) announceSecretVersion(sec *secret) {
 	for _, c := range sec.skippedRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",

@@ -142,7 +142,7 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 }
 
 // newPollingStore returns a store for use in simulated time. It does not use
-// inotify, and reloads its files every resyncInterval.
+// inotify, and reloads its files every fileResyncInterval.
 func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
 	s.watcher.started = true

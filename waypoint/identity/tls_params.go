@@ -32,9 +32,9 @@ var curvesByName = map[string]tls.CurveID{
 	"X25519MLKEM768": tls.X25519MLKEM768,
 }
 
-// suitesByName maps OpenSSL cipher names to the suites that both Envoy and Go
-// support. It omits suites without forward secrecy, such as AES128-SHA, which
-// Go also disables.
+// cipherSuitesByName maps OpenSSL cipher names to the suites that both Envoy
+// and Go support. It omits suites without forward secrecy, such as AES128-SHA,
+// which Go also disables.
 var cipherSuitesByName = map[string]uint16{
 	"ECDHE-ECDSA-AES128-GCM-SHA256": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 	"ECDHE-RSA-AES128-GCM-SHA256":   tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -56,7 +56,7 @@ var aesGCMSuites = []uint16{
 
 const paramsFieldPath = "common_tls_context.tls_params"
 
-// compileParams compiles the tls_params of a server or client context. As in
+// compileTLSParams compiles the tls_params of a server or client context. As in
 // Envoy, the default minimum version is TLS 1.2, and the default maximum is TLS
 // 1.3 for servers and TLS 1.2 for clients.
 func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
@@ -103,8 +103,9 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	return out, nil
 }
 
-// lookupSupported returns the values in all for the given names. Unsupported
-// names are skipped, so they are not offered in handshakes.
+// lookupSupported looks up each of the given cipher suite or curve names in a
+// map of supported values, and returns the values found. Unsupported names are
+// skipped, so they are not offered in handshakes.
 func lookupSupported[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {

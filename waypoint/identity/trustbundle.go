@@ -20,9 +20,9 @@ type trustBundleInputs struct {
 	extraAnchors []string // roots added by the mesh configuration
 	crl          []byte
 	domainRoots  trustDomainRoots // nil if all anchors apply to all domains
-	// domainVersionParts holds the name and the roots of each trust domain. It
-	// is hashed into the bundle's version, to distinguish bundles that assign
-	// the same roots to different domains.
+	// domainVersionHashInputs holds the name and the roots of each trust
+	// domain. It is hashed into the bundle's version, to distinguish bundles
+	// that assign the same roots to different domains.
 	domainVersionHashInputs [][]byte
 }
 
@@ -106,10 +106,11 @@ func (s *Store) SetCRL(pem []byte) error {
 	return s.updateTrustBundle(func(t *trustBundleInputs) { t.crl = slices.Clone(pem) })
 }
 
-// updateTrustBundle applies change to the inputs of ROOTCA and rebuilds the
-// bundle. If the result does not parse, it discards the change and returns an
-// error. The bundle is created only after the issuer's roots have arrived,
-// because extra anchors do not establish trust in the mesh by themselves.
+// updateTrustBundle modifies the inputs of the ROOTCA trust bundle with the
+// given callback, and rebuilds the bundle. If the result does not parse, it
+// discards the change and returns an error. The bundle is created only after
+// the issuer's roots have arrived, because extra anchors do not establish trust
+// in the mesh by themselves.
 func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	s.mu.Lock()
 	t := s.trustInputs

@@ -39,8 +39,8 @@ func (e *VerifyError) Error() string {
 
 func (e *VerifyError) Unwrap() error { return e.Err }
 
-// A verifier is a compiled Envoy CertificateValidationContext. It is immutable
-// except for its cache of verified chains.
+// A peerVerifier is a compiled Envoy CertificateValidationContext. It is
+// immutable except for its cache of verified chains.
 type peerVerifier struct {
 	// anchors is nil if the context has no trusted CA. The chain is then not
 	// verified.
@@ -138,9 +138,10 @@ func (v *peerVerifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidat
 	return nil
 }
 
-// setPins parses the certificate pins of ctx. verify_certificate_hash holds
-// hexadecimal SHA-256 hashes of certificates, optionally with colons.
-// verify_certificate_spki holds base64 SHA-256 hashes of public keys.
+// setCertificatePins parses the certificate pins of ctx.
+// verify_certificate_hash holds hexadecimal SHA-256 hashes of certificates,
+// optionally with colons. verify_certificate_spki holds base64 SHA-256 hashes
+// of public keys.
 func (v *peerVerifier) setCertificatePins(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, h := range ctx.GetVerifyCertificateHash() {
 		raw, err := hex.DecodeString(strings.ReplaceAll(h, ":", ""))
@@ -160,7 +161,7 @@ func (v *peerVerifier) setCertificatePins(path string, ctx *tlsv3.CertificateVal
 	return nil
 }
 
-// hasChecks reports whether v has a trusted CA or a pin. Without either, Envoy
+// hasCAOrPin reports whether v has a trusted CA or a pin. Without either, Envoy
 // accepts every certificate.
 func (v *peerVerifier) hasCAOrPin() bool {
 	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0

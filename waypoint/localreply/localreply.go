@@ -27,8 +27,8 @@ type Rewriter struct {
 	defaultFormat *bodyFormat
 }
 
-// A mapper rewrites the local replies that match its access log filter. Only
-// the first matching mapper applies.
+// A responseMapper rewrites the local replies that match its access log filter.
+// Only the first matching mapper applies.
 type responseMapper struct {
 	matches func(*telemetry.Record) bool
 	status  int         // 0 keeps the status
@@ -37,7 +37,8 @@ type responseMapper struct {
 	headers route.HeaderOps
 }
 
-// A bodyFormat renders the body of a local reply from a request's record.
+// A bodyFormat renders the body of a local reply from the request's telemetry
+// record.
 type bodyFormat struct {
 	template    format.Line
 	contentType string
@@ -101,9 +102,9 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 }
 
 // Rewrite applies the configuration to the local reply with headers h and the
-// given body. It modifies h and returns the new body. rec is the request's
-// record; it temporarily holds the reply's status, headers and body, so that
-// filters and formats can use them.
+// given body. It modifies h and returns the new body. The request's telemetry
+// record rec temporarily holds the reply's status, headers and body, so that
+// access log filters and formats can use them.
 func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h

@@ -3,5 +3,5 @@
 package memory
 
 // releaseBinaryPages does nothing on this platform, where the waypoint runs
-// only for testing. See binary_linux.go.
+// only for testing. See executable_pages_linux.go.
 func releaseBinaryPages() error { return nil }

@@ -15,10 +15,10 @@ type FairShare struct {
 
 	listConnections func() []Connection
 
-	// overShare holds the connections that may not evict other tunnels, with
-	// the time of the count. Their requests are rejected without taking mu, so
-	// that a thousand of them do not contend for it. Each count creates a new
-	// map, which is never modified.
+	// connsOverFairShare holds the connections that may not evict other
+	// tunnels, with the time of the count. Their requests are rejected without
+	// taking mu, so that a thousand of them do not contend for it. Each count
+	// creates a new map, which is never modified.
 	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
 
 	mu        sync.Mutex
@@ -59,12 +59,13 @@ func NewFairShare(connections func() []Connection) *FairShare {
 	return &FairShare{listConnections: connections}
 }
 
-// recountInterval is how long a count of tunnels stays valid. It is also how
-// long a client must have read nothing for its tunnel to be considered stalled.
+// tunnelRecountInterval is how long a count of tunnels stays valid. It is also
+// how long a client must have read nothing for its tunnel to be considered
+// stalled.
 const tunnelRecountInterval = 250 * time.Millisecond
 
 // recountLocked counts the busy tunnels of all connections and clients, and
-// rebuilds s.overShare. The caller must hold s.mu.
+// rebuilds s.connsOverFairShare. The caller must hold s.mu.
 func (s *FairShare) recountLocked() {
 	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
@@ -116,10 +117,10 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 }
 
 // isBelowFairShareLocked reports whether the connection with the remote address
-// to may evict a tunnel of from, which belongs to the client busiest. That is
-// allowed if its client has fewer than half as many busy tunnels as busiest. If
-// both connections belong to the same client, the connections are compared
-// instead. The caller must hold s.mu.
+// requester may evict a tunnel of the connection victim, which belongs to the
+// busiest client. That is allowed if the requester's client has fewer than half
+// as many busy tunnels as the busiest client. If both connections belong to the
+// same client, the connections are compared instead. The caller must hold s.mu.
 func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.conns[requester]; l != nil { // otherwise it has just connected
@@ -130,11 +131,11 @@ func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *cl
 	return 2*mine < theirs
 }
 
-// EvictFor resets a tunnel of the busiest client to make room for new work on
-// the connection with the remote address to, and reports whether it did. It
-// resets a stalled tunnel if that client has one. Otherwise, it evicts only
-// from a client or connection with more than twice as many busy tunnels as the
-// requester.
+// EvictTunnelFor resets a tunnel of the busiest client to make room for new
+// work, and reports whether it did. requester is the remote address of the
+// connection that has the new work. A stalled tunnel is reset if the busiest
+// client has one. Otherwise, a tunnel is evicted only from a client or
+// connection with more than twice as many busy tunnels as the requester.
 func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
@@ -166,8 +167,8 @@ func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	}
 }
 
-// shed resets up to n tunnels, each from the client that is busiest at that
-// point.
+// shedTunnels resets up to n tunnels, each from the client that is busiest at
+// that point.
 func (s *FairShare) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,7 +186,7 @@ func (s *FairShare) shedTunnels(n int64) {
 	}
 }
 
-// busiestLocked returns the client with the most busy tunnels, and the
+// busiestClientLocked returns the client with the most busy tunnels, and the
 // connection from which to evict one, which is the client's connection with the
 // most stalled tunnels. It returns nil if no tunnel is busy. The caller must
 // hold s.mu.
@@ -207,7 +208,7 @@ func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad
 	return busiest, victim
 }
 
-// evictOneLocked resets one tunnel of the connection from. It returns false if
+// evictOneLocked resets one tunnel of the given connection. It returns false if
 // the connection no longer has a busy tunnel. The caller must hold s.mu.
 func (s *FairShare) evictOneLocked(victim *connLoad) bool {
 	if !victim.Tunnels.ShedStream() {

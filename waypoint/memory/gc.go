@@ -48,14 +48,14 @@ const (
 	// collection even if little had to be compiled, as when one service is
 	// added to thousands.
 	heavyUpdateBytes = 8 << 20
-	// collectDelay is the delay before the collection that follows a heavy
+	// postUpdateGCDelay is the delay before the collection that follows a heavy
 	// update. It is shorter than the time between most pushes, and long enough
 	// for requests that were waiting for the push to proceed.
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// RecordParked records that n tunnels have released their goroutines or have
-// closed. Once enough have done so, it schedules a release of memory.
+// RecordParkedTunnels records that n tunnels have released their goroutines or
+// have closed. Once enough have done so, it schedules a release of memory.
 func (g *Reclaimer) RecordParkedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -64,10 +64,10 @@ func (g *Reclaimer) RecordParkedTunnels(n int) {
 	}
 }
 
-// RecordConfigLoad records that a configuration became active. took is its
-// compile time, and bytes is the size of the received resources. A heavy update
-// schedules a collection. The first configuration always schedules a release of
-// memory, because the process has just started.
+// RecordConfigLoad records that a configuration became active, with its compile
+// time and the size of the received resources in bytes. A large or slow update
+// schedules a garbage collection. The first configuration always schedules a
+// release of memory, because the process has just started.
 func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

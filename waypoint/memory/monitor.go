@@ -58,7 +58,7 @@ func Limit() int64 {
 // may start. It is safe for concurrent use.
 type Monitor struct {
 	opts         Options
-	maxLiveBytes int64 // liveFraction of the limit
+	maxLiveBytes int64 // maxLiveMemoryFraction of the limit
 
 	mu              sync.Mutex
 	workKinds       []*WorkKind
@@ -79,10 +79,10 @@ const (
 	// garbage collector's limit. The rest is for memory that the runtime does
 	// not count, or counts late.
 	gcLimitFraction = 0.84
-	// liveFraction is the fraction of the memory limit that may be live. With
-	// less room for garbage, the collector would run continuously. If more
-	// memory is live anyway, the collector's limit is raised to the full memory
-	// limit.
+	// maxLiveMemoryFraction is the fraction of the memory limit that may be
+	// live. With less room for garbage, the collector would run continuously.
+	// If more memory is live anyway, the collector's limit is raised to the
+	// full memory limit.
 	maxLiveMemoryFraction = 0.72
 	// guaranteedWorkBytes determines the minimum concurrency. Up to Limit /
 	// guaranteedWorkBytes units of work are never rejected or shed, regardless
@@ -96,13 +96,13 @@ type WorkKind struct {
 	monitor      *Monitor
 	inFlight     *atomic.Int64
 	bytesPerUnit int64
-	// olderSample and newerSample are values of inFlight taken at least
-	// rampUpTime apart. sampledAt is the time of newerSample.
+	// olderInFlight and newerInFlight are values of inFlight taken at least
+	// memoryRampUpTime apart. sampledAt is the time of newerInFlight.
 	olderInFlight, newerInFlight int64
 	sampledAt                    time.Time
 	maxInFlight                  atomic.Int64 // the most that fits in memory
-	// remeasureAt is the in-flight count, halfway to maxInFlight, at which
-	// memory is measured again. It is guarded by the Monitor's lock.
+	// remeasureThreshold is the in-flight count, halfway to maxInFlight, at
+	// which memory is measured again. It is guarded by the Monitor's lock.
 	remeasureThreshold int64
 	// fastPathLimit is the in-flight count up to which work is admitted without
 	// measuring memory or calling Options.OnWorkChange.
@@ -134,8 +134,10 @@ func (m *Monitor) SetLimit(limit int64) {
 	m.measureLocked()
 }
 
-// AddWorkKind registers a kind of work of which each unit uses at most cost
-// bytes. inFlight is the number of units in flight, which the caller maintains.
+// AddWorkKind registers a kind of work, such as HTTP requests or TCP sessions,
+// for admission control. The argument cost is the maximum memory use of one
+// unit, in bytes. inFlight is the number of units in flight, which the caller
+// maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureThreshold: math.MaxInt64}
 	k.maxInFlight.Store(math.MaxInt64)
@@ -146,8 +148,8 @@ func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	return k
 }
 
-// Watch makes the Monitor measure memory after each garbage collection, until
-// Close is called.
+// MeasureAfterEachGC makes the Monitor measure memory after each garbage
+// collection, until Close is called.
 func (m *Monitor) MeasureAfterEachGC() {
 	if m.closed.Load() {
 		return
@@ -161,8 +163,8 @@ func (m *Monitor) MeasureAfterEachGC() {
 	}, m)
 }
 
-// Close stops the measurements started by [Monitor.Watch], as of the next
-// garbage collection.
+// Close stops the measurements started by [Monitor.MeasureAfterEachGC], as of
+// the next garbage collection.
 func (m *Monitor) Close() { m.closed.Store(true) }
 
 // measureLocked reads the amount of live memory, recomputes the allowance of
@@ -201,8 +203,9 @@ func (m *Monitor) measureLocked() {
 // 2,000 new tunnels use a third of a small pod's memory.
 const minRemeasureHeadroom = 64
 
-// rampUpTime is how long new work may take to reach its full memory use. Until
-// then, its maximum cost is counted in addition to the measured live memory.
+// memoryRampUpTime is how long new work may take to reach its full memory use.
+// Until then, its maximum cost is counted in addition to the measured live
+// memory.
 const memoryRampUpTime = time.Second
 
 // recentlyStarted estimates how many of the inFlight units started so recently
@@ -232,10 +235,10 @@ func (m *Monitor) updateGCLimit(live int64) {
 }
 
 // shedLocked starts resetting tunnels because live memory exceeds the maximum
-// by over bytes. work is the total amount of in-flight work. The caller must
-// hold m.mu.
+// by excessBytes. The argument work is the total number of in-flight units of
+// work. The caller must hold m.mu.
 func (m *Monitor) shedLocked(excessBytes, work int64) {
-	if work == 0 { // m.kinds may still be empty
+	if work == 0 { // m.workKinds may still be empty
 		return
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
@@ -253,8 +256,8 @@ func (m *Monitor) shedLocked(excessBytes, work int64) {
 	}()
 }
 
-// workRecheckInterval is how often Options.OnWorkChange is called while it
-// needs to learn that the amount of work has fallen.
+// workRecheckInterval is how often Options.OnWorkChange is called again while
+// that callback needs to be notified of a drop in in-flight work.
 const workRecheckInterval = time.Second
 
 // notifyWorkLocked calls Options.OnWorkChange with the total in-flight work,

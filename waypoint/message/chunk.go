@@ -49,8 +49,8 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 }
 
 // ReadBlockChunk waits for a block of at most limit bytes and returns it as a
-// Chunk. It returns false if from is nil, has no block or fails. The caller
-// must then use Read, which also reports the error.
+// Chunk. It returns false if the BlockReader is nil, has no block or fails. The
+// caller must then use Read, which also reports the error.
 func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {
@@ -81,6 +81,6 @@ func (p Chunk) Free() {
 	}
 }
 
-// SameSlice reports whether a and b have the same length and start at the same
-// address. Callers use it to detect whether a filter replaced a chunk.
+// SameSlice reports whether two slices have the same length and start at the
+// same address. Callers use it to detect whether a filter replaced a chunk.
 func SameSlice(a, b []byte) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }

@@ -6,12 +6,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// QueryParam returns the first value of the named query parameter. more reports
-// whether the parameter has further values, and ok whether it is present.
+// QueryParam returns the first value of the named query parameter. The result
+// more is true if the parameter has further values, and ok is true if the
+// parameter is present.
 //
-// Names and values pass through decode, which is [NoDecode] or [PercentDecode].
-// Envoy's routes compare the raw query, while its filters compare the decoded
-// query.
+// Names and values pass through the decode function, which is [NoDecode] or
+// [PercentDecode]. Envoy's routes compare the raw query, while its filters
+// compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {

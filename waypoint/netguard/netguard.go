@@ -4,9 +4,9 @@ package netguard
 
 import "net/netip"
 
-// IsMetadata reports whether a could belong to a cloud provider's metadata
-// service, which hands out the node's credentials. That includes all link-local
-// addresses.
+// IsCloudMetadataAddr reports whether the address could belong to a cloud
+// provider's metadata service, which hands out the node's credentials. That
+// includes all link-local addresses.
 func IsCloudMetadataAddr(a netip.Addr) bool {
 	a = a.Unmap().WithZone("")
 	switch a.String() {

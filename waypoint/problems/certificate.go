@@ -21,7 +21,7 @@ type CertificateMonitor struct {
 	Started time.Time // when the waypoint started
 }
 
-// warnLifetimeDivisor determines when a missing renewal is first reported,
+// renewalWarningDivisor determines when a missing renewal is first reported,
 // which is when 1/warnLifetimeDivisor of the certificate's lifetime remains.
 const renewalWarningDivisor = 4
 
@@ -31,8 +31,8 @@ const renewalWarningDivisor = 4
 // short-lived certificate, a tenth of the lifetime is used instead.
 const unreadyBeforeExpiry = 75 * time.Second
 
-// maxBackdating is how far a CA may backdate a certificate to tolerate clock
-// skew. istiod backdates by two minutes.
+// maxCertBackdating is how far a CA may backdate a certificate to tolerate
+// clock skew. istiod backdates by two minutes.
 const maxCertBackdating = 2*time.Minute + 10*time.Second
 
 // A validityPeriod is the period during which a certificate is valid.

@@ -57,8 +57,8 @@ func (l *List) Run(ctx context.Context) error {
 	}
 }
 
-// waitForEvent blocks until the list is notified, the time due is reached, or
-// ctx is canceled. A zero due is ignored.
+// waitForEvent blocks until the list is notified, the given time is reached, or
+// ctx is canceled. A zero time is ignored.
 func (l *List) waitForEvent(ctx context.Context, due time.Time) {
 	var alarm <-chan time.Time
 	if !due.IsZero() {

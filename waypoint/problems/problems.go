@@ -121,8 +121,8 @@ func (l *List) Current() []Problem {
 }
 
 // pollSources calls all sources and returns the active problems, oldest first.
-// due is the time at which the next pending problem becomes active, or zero if
-// there is none.
+// It also returns the time at which the next pending problem becomes active, or
+// zero if there is none.
 func (l *List) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {

@@ -34,8 +34,8 @@ type emptyConfigGuard struct {
 	confirmed       bool   // repeated on another stream
 }
 
-// detectEmptyConfig reports whether next removes every listener or every
-// cluster of active, and returns a description of the removal.
+// detectEmptyConfig reports whether nextConfig removes every listener or every
+// cluster of activeConfig, and returns a description of the removal.
 func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
@@ -51,9 +51,9 @@ func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.Unappl
 	return config.UnappliedResource{}, false
 }
 
-// remainingDelay returns how long next must still wait, or 0 if it may replace
-// active now. It starts the delay when it first sees an empty configuration.
-// stream is the number of the current xDS stream.
+// remainingDelay returns how long nextConfig must still wait, or 0 if it may
+// replace activeConfig now. It starts the delay when it first sees an empty
+// configuration. The argument stream is the number of the current xDS stream.
 func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
 	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
 	w.mu.Lock()
@@ -75,9 +75,10 @@ func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Con
 	return max(time.Until(w.deadline), time.Millisecond)
 }
 
-// confirm records that istiod sent a response for typeURL on the given stream,
-// and that next is the resulting configuration. It reports whether this newly
-// confirms the delayed empty configuration, which requires a different stream.
+// confirmEmptyConfig records that istiod sent a response for typeURL on the
+// given xDS stream, which resulted in nextConfig. It reports whether this newly
+// confirms the delayed empty configuration, which requires a different stream
+// from the one that first delivered it.
 func (w *emptyConfigGuard) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {

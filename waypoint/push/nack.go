@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// maxPartsPerRejection limits how many parts with the same reason a NACK lists
-// by name.
+// maxPartsPerRejection limits how many parts of the configuration a NACK lists
+// by name if they were rejected for the same reason.
 const maxPartsPerRejection = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the parts of the
@@ -123,10 +123,10 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 		"HTTPRoute for " + host + "."
 }
 
-// activeFaults returns the faults of the active Config. While a newer Config
-// waits to become active, it returns the result of the previous call. That
-// result is at most a second older than the new Config, because the problem log
-// polls every second.
+// activeConfigReport returns the unsupported-configuration report of the active
+// Config. While a newer Config waits to become active, it returns the result of
+// the previous call. That result is at most a second older than the new Config,
+// because the problem log polls every second.
 func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -81,7 +81,7 @@ type Updater struct {
 	forceCompile       atomic.Bool // set when a secret changes or a wait times out
 
 	// activeReport holds the faults of the active Config, as of the last
-	// activeFaults call while that Config was the newest.
+	// activeConfigReport call while that Config was the newest.
 	activeReport *config.Report
 
 	// pendingClusters holds the clusters that may differ from the active Config
@@ -225,8 +225,8 @@ func (u *Updater) compileLatest() *compiled.Config {
 	return p
 }
 
-// nextTimeout returns a channel that fires when a cluster or a chain stops
-// waiting for a resource. It returns nil if nothing is waiting.
+// nextWarmingTimeout returns a channel that fires when a cluster or a chain
+// stops waiting for a resource. It returns nil if nothing is waiting.
 func (u *Updater) nextWarmingTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -294,8 +294,9 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 	})
 }
 
-// isComplete reports whether p can be the first Config. Like Envoy, the proxy
-// waits indefinitely for its first listeners, clusters and endpoints.
+// isInitialConfigComplete reports whether p can be the first Config. Like
+// Envoy, the proxy waits indefinitely for its first listeners, clusters and
+// endpoints.
 func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {

@@ -6,22 +6,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A Key identifies the configuration of a filter. Filters with equal keys
-// behave alike.
+// A FilterConfigKey identifies the configuration of a filter. Filters with
+// equal keys behave alike.
 type FilterConfigKey [16]byte
 
-// A Plan lists the HTTP filters or the network filters of a chain that affect
-// admission. It is immutable once built. A nil Plan has no such filters.
+// A FilterPlan lists the HTTP filters or the network filters of a chain that
+// affect admission. It is immutable once built. A nil FilterPlan has no such
+// filters.
 type FilterPlan struct {
 	stages   []filterStage
 	policies []rbacPolicy
 }
 
-// A stage is a filter that can reject a request or change its attributes, and
-// that cannot be evaluated again.
+// A filterStage is a filter that can reject a request or change its attributes,
+// and that cannot be evaluated again.
 type filterStage struct {
 	key FilterConfigKey
-	// guard is true if the filter can reject a request, or if its output
+	// canReject is true if the filter can reject a request, or if its output
 	// reaches a filter that can.
 	canReject bool
 }
@@ -29,11 +30,12 @@ type filterStage struct {
 type rbacPolicy struct {
 	key    FilterConfigKey
 	filter filter.Policy
-	// position is the number of stages that run before the policy.
+	// precedingStages is the number of stages that run before the policy.
 	precedingStages int
 }
 
-// AddGuard appends a filter that can reject a request.
+// AddRejectingFilter appends a guard, which is a filter that can reject a
+// request.
 func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 	p.AddMutatingFilter(key)
 	for i := range p.stages {
@@ -41,8 +43,8 @@ func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 	}
 }
 
-// AddTransformer appends a filter that changes a request's attributes but never
-// rejects it.
+// AddMutatingFilter appends a transformer, which is a filter that changes a
+// request's attributes but never rejects the request.
 func (p *FilterPlan) AddMutatingFilter(key FilterConfigKey) {
 	p.stages = append(p.stages, filterStage{key: key})
 }
@@ -52,8 +54,8 @@ func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
 	p.policies = append(p.policies, rbacPolicy{key, f, len(p.stages)})
 }
 
-// SameStages reports whether two plans have the same guards and transformers in
-// the same order.
+// SameStages reports whether two plans have the same rejecting filters (guards)
+// and mutating filters (transformers) in the same order.
 func SameStages(a, b *FilterPlan) bool {
 	return slices.Equal(a.orEmpty().stages, b.orEmpty().stages)
 }
@@ -65,17 +67,18 @@ func (p *FilterPlan) orEmpty() *FilterPlan {
 	return p
 }
 
-// Connection rechecks a connection that the network filters of plan old
-// admitted.
+// Connection decides what happens to an open connection after a configuration
+// push. It compares the plan of the network filters that admitted the
+// connection with the current plan.
 func Connection(old, current *FilterPlan, c *filter.Conn) Result {
 	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
 }
 
-// An evaluator evaluates p on the attributes that the request had after the
-// given number of the old plan's stages. If stale is true, the new plan's
-// stages might have produced other attributes.
+// A policyEvaluator evaluates the RBAC policy p on the attributes that the
+// request had after the given number of filter stages of the old plan. If stale
+// is true, the new plan's filters might have produced other attributes.
 type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
 // comparePlans walks the new plan and matches each of its stages with a stage

@@ -11,9 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Snapshots holds the attributes of a request before its first filter and after
-// each stage of its [Plan]. A later push can insert a policy at any of these
-// positions. The zero value is empty. It is not safe for concurrent use.
+// RequestSnapshots holds the attributes of a request before its first filter
+// and after each stage of its [FilterPlan]. A later push can insert a policy at
+// any of these positions. The zero value is empty. It is not safe for
+// concurrent use.
 type RequestSnapshots struct{ list []requestSnapshot }
 
 type requestSnapshot struct {
@@ -23,7 +24,7 @@ type requestSnapshot struct {
 }
 
 // Save appends the current attributes of x. It reuses the memory of snapshots
-// that [Snapshots.Reset] has cleared.
+// that [RequestSnapshots.Reset] has cleared.
 func (s *RequestSnapshots) Save(x *filter.Exchange) {
 	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
 	last := &s.list[len(s.list)-1]
@@ -71,8 +72,8 @@ type SnapshotCache struct {
 	latest [64]atomic.Pointer[RequestSnapshots]
 }
 
-// Clone is like [Snapshots.Clone], but may return an earlier copy that is
-// equal.
+// Clone is like [RequestSnapshots.Clone], but may return an earlier copy that
+// is equal.
 func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
 	slot := &c.latest[connectionID%uint64(len(c.latest))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
@@ -112,8 +113,10 @@ type FixedAttributes struct {
 	IgnorePathParameters bool
 }
 
-// Request rechecks a request that passed all HTTP filters of plan old. The
-// snapshots must have been saved during that pass.
+// Request decides what happens to an in-flight request after a configuration
+// push. It compares the plan of the HTTP filters that admitted the request with
+// the current plan. The snapshots must have been saved while the request passed
+// those filters.
 func Request(old, current *FilterPlan, s *RequestSnapshots, fixed FixedAttributes) Result {
 	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameRequestTarget(s.list[0].head, s.list[len(s.list)-1].head) {

@@ -27,7 +27,8 @@ type Result struct {
 	Denial *filter.Denial
 }
 
-// Or returns the more severe of two results, or r if they are equally severe.
+// MoreSevere returns the more severe of two results, or r if they are equally
+// severe.
 func (r Result) MoreSevere(other Result) Result {
 	if other.Action > r.Action {
 		return other
@@ -39,11 +40,11 @@ func (r Result) MoreSevere(other Result) Result {
 // which Envoy closes the connections of a replaced filter chain.
 const DefaultDrainTime = 45 * time.Second
 
-// DrainSetting names the setting for the drain time in failure messages.
+// DrainSettingName names the setting for the drain time in failure messages.
 const DrainSettingName = "drainDuration"
 
-// A Timer closes a request or connection when the drain time is over. The zero
-// value is stopped. It is not safe for concurrent use.
+// A DrainTimer closes a request or connection when the drain time is over. The
+// zero value is stopped. It is not safe for concurrent use.
 type DrainTimer struct{ timer *time.Timer }
 
 // Start calls f in its own goroutine after drainTime, or after

@@ -73,12 +73,12 @@ func newCompiler(o Options) *compiler {
 	return &compiler{opt: o, seenNotes: map[string]bool{}}
 }
 
-// failRoute makes the routes in the current scope fail closed with err. The
-// rest of the configuration is still compiled.
+// failRouteClosed makes the routes in the current scope fail closed with err.
+// The rest of the configuration is still compiled.
 func (c *compiler) failRouteClosed(err error) { c.routeErr = errors.Join(c.routeErr, err) }
 
-// addNote records a note about field, unless the same note has already been
-// recorded.
+// addIgnoredFieldNote records a note about field, unless the same note has
+// already been recorded.
 func (c *compiler) addIgnoredFieldNote(field, reason string) {
 	if n := field + ": " + reason; !c.seenNotes[n] {
 		c.seenNotes[n] = true
@@ -110,7 +110,7 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s: %w", field, err)
 }
 
-// indexPath returns the path of element i of a repeated field, such as
+// repeatedFieldPath returns the path of element i of a repeated field, such as
 // "routes[2]".
 func repeatedFieldPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
@@ -129,7 +129,7 @@ func compileList[M, C any](field string, list []M, compile func(M) (C, error)) (
 	return out, nil
 }
 
-// joinPath appends field to the message path, which may be empty.
+// joinFieldPath appends field to the message path, which may be empty.
 func joinFieldPath(path, field string) string {
 	if path == "" {
 		return field
@@ -252,7 +252,7 @@ func (c *compiler) compileRoute(
 	case *routev3.Route_DirectResponse:
 		out.Direct, err = compileDirectResponse(action.DirectResponse)
 		err = wrapFieldError("direct_response", err)
-	default: // usually already reported by auditFields
+	default: // usually already reported by checkUnsupportedFields
 		c.routeErr = cmp.Or(c.routeErr, errors.New(path+": the route has no supported action"))
 	}
 	out.ConfigErr = c.routeErr
@@ -270,10 +270,10 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 	return &Fraction{n, denominator}
 }
 
-// auditFields adds a note for each unsupported field that is set in m or in its
-// nested route API messages. A field that is unsafe to ignore also makes the
-// current routes fail closed. It does not descend into virtual hosts and
-// routes, which are audited separately.
+// checkUnsupportedFields adds a note for each unsupported field that is set in
+// m or in its nested route API messages. A field that is unsafe to ignore also
+// makes the current routes fail closed. It does not descend into virtual hosts
+// and routes, which are audited separately.
 func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {

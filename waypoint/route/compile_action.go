@@ -21,8 +21,8 @@ import (
 // timeout, usually 0s.
 const defaultTimeout = 15 * time.Second
 
-// compileForward compiles the RouteAction a of a route with match m in the
-// virtual host v.
+// compileForward compiles the RouteAction of a route, given the route's match m
+// and its virtual host v.
 func (c *compiler) compileForward(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {
@@ -46,7 +46,7 @@ func (c *compiler) compileForward(
 		if err = c.compileWeightedClusters(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
 			return nil, wrapFieldError("weighted_clusters", err)
 		}
-	default: // auditFields has failed the route
+	default: // checkUnsupportedFields has failed the route
 	}
 	if err = c.compileRewrites(f, a, path); err != nil {
 		return nil, err
@@ -187,9 +187,9 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 	return b.String(), true
 }
 
-// compileTimeouts compiles the idle, stream duration and gRPC timeouts of a.
-// istiod sets the deprecated max_grpc_timeout to the same value as timeout. If
-// max_stream_duration is set, Envoy ignores max_grpc_timeout, and
+// compileTimeouts compiles the idle, stream duration and gRPC timeouts of a
+// RouteAction. istiod sets the deprecated max_grpc_timeout to the same value as
+// timeout. If max_stream_duration is set, Envoy ignores max_grpc_timeout, and
 // grpc_timeout_header_max is used in its place here.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
 	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()),

@@ -39,7 +39,7 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 			return wrapFieldError("safe_regex", err)
 		}
 		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
-	default: // auditFields has failed the route
+	default: // checkUnsupportedFields has failed the route
 		out.Kind = PathAny
 	}
 	if m.GetRuntimeFraction() != nil {

@@ -148,7 +148,7 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 			}
 		case *routev3.RouteAction_HashPolicy_QueryParameter_:
 			h.Query = s.QueryParameter.GetName()
-		default: // filter_state; reported by auditFields
+		default: // filter_state; reported by checkUnsupportedFields
 			continue
 		}
 		out = append(out, h)

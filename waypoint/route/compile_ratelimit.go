@@ -105,7 +105,7 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 	return r, wrapFieldError("limit", err)
 }
 
-// compileLimitAction compiles one rate limit action into a function that
+// compileRateLimitAction compiles one rate limit action into a function that
 // produces a descriptor entry.
 func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Action) (rateLimitAction, error) {
 	switch a := a.GetActionSpecifier().(type) {
@@ -192,7 +192,7 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// newMatchAction returns an action that produces the entry key=value for
+// newValueMatchAction returns an action that produces the entry key=value for
 // requests that match all conditions. If expect is set to false, it produces
 // the entry for all other requests instead.
 func newValueMatchAction[C any](

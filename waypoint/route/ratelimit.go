@@ -117,8 +117,8 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 	return append(list, d)
 }
 
-// A limitAction produces one descriptor entry for a request. An entry with an
-// empty key is omitted. If the action returns false, the whole descriptor is
+// A rateLimitAction produces one descriptor entry for a request. An entry with
+// an empty key is omitted. If the action returns false, the whole descriptor is
 // dropped.
 type rateLimitAction func(x *filter.Exchange) (DescriptorEntry, bool)
 
@@ -129,7 +129,7 @@ type hitsAddend struct {
 	negative bool
 }
 
-// maxHits is the maximum cost of one request, as in Envoy.
+// maxHitsAddend is the maximum cost of one request, as in Envoy.
 const maxHitsAddend = 1_000_000_000
 
 func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
@@ -175,9 +175,9 @@ func newMaskedAddressAction(v4, v6 int) rateLimitAction {
 	}
 }
 
-// optionalEntry returns the result of an action whose value may be missing. If
-// the value is not present, the entry is omitted when skip is true, and the
-// whole descriptor is dropped otherwise.
+// optionalDescriptorEntry returns the result of an action whose value may be
+// missing. If the value is not present, the entry is omitted when skip is true,
+// and the whole descriptor is dropped otherwise.
 func optionalDescriptorEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip

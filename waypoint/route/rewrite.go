@@ -54,8 +54,8 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	}
 }
 
-// mutationOrder returns the route's scopes in the order in which their header
-// operations run. The last scope takes precedence.
+// headerMutationOrder returns the route's scopes in the order in which their
+// header operations run. The last scope takes precedence.
 func (r *Route) headerMutationOrder() [3]*Scope {
 	l := r.scopes()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {

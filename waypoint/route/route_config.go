@@ -100,8 +100,9 @@ type Route struct {
 }
 
 // FilterConfig returns the most specific per-route configuration of the named
-// filter, or nil if there is none. It checks the weighted cluster choice, which
-// may be nil, and then the route, the virtual host and the route configuration.
+// filter, or nil if there is none. It checks the selected weighted cluster,
+// which may be nil, and then the route, the virtual host and the route
+// configuration.
 func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 	if choice != nil {
 		if c, ok := choice.FilterConfigs[name]; ok {

@@ -185,8 +185,9 @@ func (x *routeIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// appendCandidates appends to lists the route lists that are indexed under the
-// request's values for this attribute.
+// appendCandidates looks up the request's values for this attribute in the
+// index, and appends the positions of the routes that may match to the slice
+// lists.
 func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.kind {
 	case attrPath:
@@ -211,8 +212,9 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 	return lists
 }
 
-// appendForValue appends to lists the route lists whose literal equals v or is
-// a prefix of it. It reads no more of v than the longest indexed literal.
+// appendCandidatesForValue finds the routes whose indexed literal equals v or
+// is a prefix of v, and appends their positions to the slice lists. It reads no
+// more of v than the longest indexed literal.
 func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][]int32 {
 	_, known := slices.BinarySearch(p.exact.lengths, len(v))
 	lengths := p.prefix.lengths

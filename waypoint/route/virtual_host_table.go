@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A hostTable finds a virtual host by authority. It tries the exact domain,
-// then the longest suffix wildcard ("*.a"), then the longest prefix wildcard
-// ("a.*"), and finally "*". A wildcard matches at least one character.
+// A virtualHostTable finds a virtual host by authority. It tries the exact
+// domain, then the longest suffix wildcard ("*.a"), then the longest prefix
+// wildcard ("a.*"), and finally "*". A wildcard matches at least one character.
 type virtualHostTable struct {
 	exact           map[string]*VirtualHost
 	suffixWildcards []wildcardGroup // by length, longest first
@@ -116,8 +116,9 @@ func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
 	return t.catchAll
 }
 
-// portStart returns the index of the colon before the port in host, or -1 if
-// there is no port. It ignores colons inside the brackets of an IPv6 address.
+// portColonIndex returns the index of the colon before the port in host, or -1
+// if there is no port. It ignores colons inside the brackets of an IPv6
+// address.
 func portColonIndex(host string) int {
 	i := strings.LastIndexByte(host, ':')
 	if i >= 0 && strings.LastIndexByte(host, ']') < i {

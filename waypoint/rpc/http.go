@@ -25,9 +25,10 @@ var (
 	ErrNoMemory         = errors.New("not enough memory for the response body")
 )
 
-// BodyLimit restricts the response body that DoLimited buffers.
+// BodyLimit restricts the response body that DoHTTPWithLimit buffers.
 type BodyLimit struct {
-	// Bytes is the maximum size. A larger body results in ErrResponseTooLarge.
+	// MaxBytes is the maximum size. A larger body results in
+	// ErrResponseTooLarge.
 	MaxBytes int
 	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
 	// returns false, the call fails with ErrNoMemory.
@@ -77,17 +78,19 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 	return &HTTPService{Cluster: to.GetCluster(), Authority: u.Host, Path: u.RequestURI()}, nil
 }
 
-// Do sends a request with the given body to the named cluster, and returns the
-// response headers and the whole response body. It returns when the response is
-// complete or ctx is done. If the body is truncated or exceeds 1 MiB, Do
-// returns the headers along with an error. It is safe for concurrent use.
+// DoHTTP sends an HTTP request with the given body to the named cluster, and
+// returns the response headers and the whole response body. It returns when the
+// response is complete or ctx is done. If the body is truncated or exceeds 1
+// MiB, it returns the headers along with an error. It is safe for concurrent
+// use.
 func DoHTTP(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
 ) (resp *message.Head, respBody []byte, err error) {
 	return DoHTTPWithLimit(ctx, clusters, name, req, body, BodyLimit{MaxBytes: maxHTTPBodySize})
 }
 
-// DoLimited is like Do, with the caller's limit on the response body.
+// DoHTTPWithLimit is like [DoHTTP], but applies the caller's size limit to the
+// response body.
 func DoHTTPWithLimit(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit BodyLimit,
 ) (resp *message.Head, respBody []byte, err error) {
@@ -108,8 +111,8 @@ func DoHTTPWithLimit(
 	return resp, respBody, wrapCallError(ctx, name, err)
 }
 
-// roundTrip sends a request on up, reads the response headers into resp, and
-// returns the response body.
+// roundTrip sends a request on the upstream stream, reads the response headers
+// into resp, and returns the response body.
 func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit BodyLimit) ([]byte, error) {
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(req, len(body) == 0)

@@ -5,7 +5,7 @@
 // handled like any other request to its cluster, with the same load balancing,
 // connection pools, circuit breakers, TLS and HBONE. A service that recovers is
 // used again immediately. A service that is configured by address (google_grpc)
-// is called in plaintext and bypasses the mesh; see direct.go.
+// is called in plaintext and bypasses the mesh; see google_grpc.go.
 package rpc
 
 import (
@@ -126,8 +126,8 @@ func (s *Service) Call(
 	})
 }
 
-// retryIfUnprocessed runs call, and runs it once more if the endpoint did not
-// process it because it was closing the connection.
+// retryIfUnprocessed runs the given RPC function, and runs it once more if the
+// endpoint did not process the RPC because it was closing the connection.
 func retryIfUnprocessed(ctx context.Context, call func() error) error {
 	err := call()
 	if IsUnprocessed(err) && ctx.Err() == nil {
@@ -244,8 +244,8 @@ func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 	return b, nil
 }
 
-// sendRequestStart sends the headers of a gRPC call and its first encoded
-// message, if any.
+// sendHeadersAndFirstMessage sends the headers of a gRPC call and its first
+// encoded message, if any.
 func (s *Service) sendHeadersAndFirstMessage(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
@@ -261,7 +261,8 @@ func (s *Service) sendHeadersAndFirstMessage(up message.Stream, h *message.Head,
 	return writeAndFlush(up, body)
 }
 
-// writeAndFlush writes b to up and flushes it, along with any buffered headers.
+// writeAndFlush writes b to the upstream stream and flushes it, along with any
+// buffered headers.
 func writeAndFlush(up message.Stream, b []byte) error {
 	if len(b) > 0 {
 		if _, err := up.Write(b); err != nil {

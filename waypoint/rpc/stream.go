@@ -30,10 +30,10 @@ type Stream struct {
 	endErr           error
 }
 
-// Open starts a call to method, such as "/package.Service/Method", and sends
-// first as its first message unless first is nil. It does not wait for the
-// response headers. The call is canceled when ctx is done. trace is as for
-// [Service.Call].
+// Open starts a streaming call to method, such as "/package.Service/Method",
+// and sends firstMessage unless it is nil. It does not wait for the response
+// headers. The call is canceled when ctx is done. The callback trace, if
+// non-nil, adds tracing headers as in [Service.Call].
 func (s *Service) Open(
 	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message,
 	trace func(*message.Head),

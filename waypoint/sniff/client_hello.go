@@ -14,8 +14,8 @@ const (
 	NotTLS HelloKind = iota
 	// TLS means that a ClientHello was parsed.
 	TLS
-	// Unreadable means that the input starts like TLS but is not a ClientHello
-	// that can be parsed. The upstream server may still accept it.
+	// UnreadableHello means that the input starts like TLS but is not a
+	// ClientHello that can be parsed. The upstream server may still accept it.
 	UnreadableHello
 )
 
@@ -33,10 +33,10 @@ type Hello struct {
 // with post-quantum key shares has about 2 KiB.
 const maxHelloSize = 16 << 10
 
-// Hello reads until it can determine whether the client uses TLS, and returns
-// the ClientHello's server name. It returns [ErrTimeout] or a connection error
-// only if the client has sent nothing. An incomplete ClientHello is
-// [Unreadable].
+// ReadClientHello reads until it can determine whether the client uses TLS, and
+// returns the ClientHello's server name. It returns [ErrTimeout] or a
+// connection error only if the client has sent nothing. An incomplete
+// ClientHello is [UnreadableHello].
 func (o *Inspector) ReadClientHello() (Hello, error) {
 	for {
 		if h, done := o.parser.parse(o.buf); done {

@@ -4,12 +4,12 @@
 // be passed to the code that serves the connection.
 //
 //	in := sniff.NewInspector(conn, timeout) // one timeout for all inspection
-//	protocol, err := in.Protocol()          // ErrTimeout if too little arrived
+//	protocol, err := in.DetectProtocol()          // ErrTimeout if too little arrived
 //	hello, err := in.Hello()
 //	serve(conn, in.Bytes())
 //
 // Where a lenient server could interpret the bytes differently from Envoy, this
 // package chooses the safer result. Input that is almost an HTTP request counts
-// as HTTP. Input that starts like TLS but cannot be parsed is [Unreadable]
+// as HTTP. Input that starts like TLS but cannot be parsed is [UnreadableHello]
 // instead of [NotTLS], because a policy on its server name cannot be evaluated.
 package sniff

@@ -29,8 +29,8 @@ func NewInspector(conn message.Conn, timeout time.Duration) *Inspector {
 	return o
 }
 
-// SetTimeout replaces the inspection deadline with one that is timeout from
-// now. Zero means no limit.
+// SetTimeout sets the inspection deadline to the current time plus timeout.
+// Zero means no limit.
 func (o *Inspector) SetTimeout(timeout time.Duration) {
 	o.deadline = time.Time{}
 	if timeout > 0 {
@@ -38,8 +38,8 @@ func (o *Inspector) SetTimeout(timeout time.Duration) {
 	}
 }
 
-// Bytes returns the bytes that have been read from the connection. It returns
-// nil if o is nil.
+// BufferedBytes returns the bytes that have been read from the connection. It
+// returns nil if o is nil.
 func (o *Inspector) BufferedBytes() []byte {
 	if o == nil {
 		return nil

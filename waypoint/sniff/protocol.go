@@ -12,18 +12,19 @@ import (
 // knowledge sends (RFC 9113, 3.4).
 const HTTP2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// maxFirstLine limits how many bytes are read to find the end of the first
+// maxFirstLineBytes limits how many bytes are read to find the end of the first
 // line. Envoy's http_inspector also closes the connection after 64 KiB without
 // a line ending.
 const maxFirstLineBytes = 64 << 10
 
-// errFirstLineTooLong means that the client sent maxFirstLine bytes that could
-// be a request line, without a line ending.
+// errFirstLineTooLong means that the client sent maxFirstLineBytes bytes that
+// could be a request line, without a line ending.
 var errFirstLineTooLong = errors.New("cannot detect the protocol: the first line looks like HTTP but exceeds 64 KiB")
 
-// Protocol reads until it can determine the protocol, from the HTTP/2 preface
-// or from the first line. It returns [compiled.UnknownProtocol] for input that
-// is not HTTP, and if the client closes before the end of its first line.
+// DetectProtocol reads until it can determine the protocol, from the HTTP/2
+// preface or from the first line. It returns [compiled.UnknownProtocol] for
+// input that is not HTTP, and if the client closes before the end of its first
+// line.
 //
 // If the error is [ErrTimeout], the connection is still usable. Any other error
 // means that it cannot be served.
@@ -108,7 +109,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	return compiled.UnknownProtocol, true
 }
 
-// isOtherVersion reports whether w is an HTTP version other than HTTP/1.1.
+// isNonHTTP11Version reports whether w is an HTTP version other than HTTP/1.1.
 func isNonHTTP11Version(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"

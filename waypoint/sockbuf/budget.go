@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	// firstCheckBytes is the number of bytes that a socket transfers before its
-	// buffer counts against the budget. Sockets that carry only small messages
-	// never cost a system call.
+	// bytesBeforeFirstCheck is the number of bytes that a socket transfers
+	// before its buffer counts against the budget. Sockets that carry only
+	// small messages never cost a system call.
 	bytesBeforeFirstCheck = 16 << 10
-	// maxCheckBytes is the maximum number of bytes transferred between two
-	// checks of a buffer. The kernel at most doubles a buffer per round trip,
-	// so it cannot grow far in that time.
+	// maxBytesBetweenChecks is the maximum number of bytes transferred between
+	// two checks of a buffer. The kernel at most doubles a buffer per round
+	// trip, so it cannot grow far in that time.
 	maxBytesBetweenChecks = 256 << 10
 	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
 	// about ten Ethernet segments.
 	minBufferSize = 16 << 10
-	// minSegments is the minimum number of TCP segments that a buffer must
+	// minTCPSegments is the minimum number of TCP segments that a buffer must
 	// hold, which matters on links with large segments. If the window is
 	// smaller than a segment, the sender pauses for 200 ms before each one.
 	minTCPSegments = 4
-	// sweepInterval is the minimum time between scans for idle buffers, which
-	// take one system call per socket.
+	// idleSweepInterval is the minimum time between scans for idle buffers,
+	// which take one system call per socket.
 	idleSweepInterval = time.Second
 )
 
@@ -51,8 +51,8 @@ func NewBudget(limit func() int64) *Budget {
 	return &Budget{limit: limit, busyBuffers: map[*Buffer]int64{}}
 }
 
-// Total returns the total size, in bytes, of the buffers that count against the
-// budget.
+// TotalBytes returns the total size, in bytes, of the buffers that count
+// against the budget.
 func (b *Budget) TotalBytes() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -91,7 +91,8 @@ type kernelBuffer interface {
 	isEmpty() bool
 	// setSize also turns automatic tuning off.
 	setSize(bytes int64)
-	// autotune turns automatic tuning back on, and reports whether that worked.
+	// enableAutotuning turns automatic tuning back on, and reports whether that
+	// worked.
 	enableAutotuning() bool
 }
 
@@ -134,9 +135,9 @@ func (f *Buffer) resizeIfNeeded() {
 	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstCheck), maxBytesBetweenChecks))
 }
 
-// charge counts f, whose buffer has the given size, against the budget. It
-// returns the size that the buffer may have, and whether that size must be
-// enforced. An enforced size is at least floor.
+// accountBufferSize counts f, whose buffer has the given size, against the
+// budget. It returns the size that the buffer may have, and whether that size
+// must be enforced. An enforced size is at least floor.
 func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -161,9 +162,9 @@ func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64,
 	return allowed, scarce
 }
 
-// sweepLocked stops counting buffers that are idle and empty, such as those of
-// pooled connections. They count again when data moves. The caller must hold
-// b.mu.
+// sweepIdleBuffersLocked stops counting buffers that are idle and empty, such
+// as those of pooled connections. They count again when data moves. The caller
+// must hold b.mu.
 func (b *Budget) sweepIdleBuffersLocked(now time.Time) {
 	if now.Sub(b.lastSweep) < idleSweepInterval {
 		return

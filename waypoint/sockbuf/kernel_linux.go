@@ -20,7 +20,7 @@ func newKernelBuffer(socket syscall.RawConn, d Direction) kernelBuffer {
 	return &linuxBuffer{socket, unix.SO_SNDBUF, unix.SIOCOUTQ, unix.SOCK_SNDBUF_LOCK}
 }
 
-// control calls f with the socket's descriptor, unless the socket is closed.
+// withFD calls f with the socket's descriptor, unless the socket is closed.
 func (b *linuxBuffer) withFD(f func(fd int)) {
 	_ = b.socket.Control(func(fd uintptr) { f(int(fd)) })
 }

@@ -7,9 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// WatchHello makes the session inspect the client's TLS ClientHello as it
-// passes through. A ClientHello that is incomplete timeout after its first byte
-// counts as unreadable; 0 means no limit. WatchHello must be called before
+// EnableHelloInspection makes the session inspect the client's TLS ClientHello
+// as it passes through. The timeout starts at the first byte of the
+// ClientHello, and a ClientHello that is still incomplete when it expires
+// counts as unreadable; 0 means no limit. The method must be called before
 // Serve, which then requires a non-nil [sniff.Inspector].
 func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {

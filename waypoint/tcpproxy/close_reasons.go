@@ -51,8 +51,9 @@ var (
 	reasonUpstreamTLSChanged = filter.Denial{Details: "upstream_tls_changed"}
 )
 
-// diagnose determines why the session failed, and adds the result to its record
-// and to the failure log. tcp is nil if the chain is not a TCP chain.
+// diagnoseFailure determines why the session failed, and adds the result to the
+// session's telemetry record and to the failure log. tcp is nil if the filter
+// chain is not a TCP chain.
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.rec
 	c := diagnosis.FailureCase{

@@ -15,9 +15,9 @@ type ChainResolver interface {
 }
 
 // Recheck applies the active configuration to the session. A session that a
-// policy now denies is reset immediately. If a guard changed or the chain was
-// removed, the session is reset after the drain time. Recheck runs no filter,
-// and is safe for concurrent use.
+// policy now denies is reset immediately. If the filter chain was removed, or a
+// non-RBAC filter that can reject sessions has changed, the session is reset
+// after the drain time. Recheck runs no filter, and is safe for concurrent use.
 func (s *Session) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
@@ -42,8 +42,9 @@ func (s *Session) Recheck() {
 	}
 }
 
-// compareLocked compares chain with the one that admitted the session. reason
-// is logged if the session is still open after the drain time.
+// compareChainLocked compares the given filter chain with the chain that
+// admitted the session. The returned reason is logged if the session is still
+// open after the drain time.
 func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// chainFunc is a [ChainResolver] for a tunnel that no push affects.
+// chainResolverFunc is a [ChainResolver] for a tunnel that no push affects.
 type chainResolverFunc func() *compiled.Chain
 
 func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
@@ -36,8 +36,9 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 	return &filter.Denial{Details: "denied", CodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict}}, true
 }
 
-// planOf returns the recheck plan for filters. It treats every filter that is
-// not a policy as a guard. A filter's address identifies its configuration.
+// recheckPlanFor returns the recheck plan for filters. It treats every filter
+// that is not a policy as a guard. A filter's address identifies its
+// configuration.
 func recheckPlanFor(filters ...filter.Network) *recheck.FilterPlan {
 	plan := new(recheck.FilterPlan)
 	for _, f := range filters {

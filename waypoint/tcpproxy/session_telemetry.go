@@ -36,7 +36,7 @@ func (list sessionReporters) shortestInterval() time.Duration {
 	return shortest
 }
 
-// report sends the session's current state to each filter in list.
+// notifyReporters sends the session's current state to each filter in list.
 func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) {
 	if len(list) == 0 {
 		return
@@ -101,8 +101,8 @@ func (s *Session) fillRecord(r *telemetry.Record) {
 	}
 }
 
-// finish completes the session's record, and passes it to the reporting
-// filters, the route metrics, the tap and the access logs.
+// emitFinalRecord completes the session's telemetry record, and passes it to
+// the reporting filters, the route metrics, the tap and the access logs.
 func (s *Session) emitFinalRecord(chain *compiled.Chain) {
 	r := &s.rec
 	s.fillRecord(r)

@@ -44,8 +44,8 @@ func (e *pipeConn) Close() error {
 	return nil
 }
 
-// An echoEnv is a dialer for an echo server that closes when its client does.
-// It also serves as the chain's filter and access log.
+// An echoServerFixture is a dialer for an echo server that closes when its
+// client does. It also serves as the chain's filter and access log.
 type echoServerFixture struct {
 	dialCount, reportCount int
 	denies                 bool
@@ -128,10 +128,11 @@ func TestSessionEndAndLog(t *testing.T) {
 	}
 	toServer := []compiled.WeightedCluster{{Name: "c"}}
 	for _, tt := range []struct {
-		name    string
-		chain   *compiled.Chain
-		denies  bool
-		client  func(*testing.T, *pipeConn, *echoServerFixture, *Session) // if nil, the client only waits
+		name   string
+		chain  *compiled.Chain
+		denies bool
+		// If nil, the client only waits.
+		client  func(*testing.T, *pipeConn, *echoServerFixture, *Session)
 		details string
 		flag    telemetry.Flag
 		lasts   time.Duration
@@ -299,7 +300,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}
 }
 
-// A deferringFilter is a network filter that adds a deferred check to each
+// A deferredCheckFilter is a network filter that adds a deferred check to each
 // connection.
 type deferredCheckFilter struct {
 	name      string

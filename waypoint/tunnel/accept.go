@@ -79,7 +79,7 @@ func (p *listenerPort) h2Options() h2.Options {
 }
 
 // An hboneClient describes the peer of an HBONE connection. It is stored in
-// [hbone.Conn.Data].
+// [hbone.Conn.UserData].
 type hboneClient struct {
 	filter.Conn
 	connectedAt time.Time
@@ -88,8 +88,8 @@ type hboneClient struct {
 	verifiedSettings identity.VerifySettings
 }
 
-// onConnOpened stores the addresses and TLS identities of c in c.Data, for use
-// by all CONNECT requests on the connection.
+// onConnOpened stores the addresses and TLS identities of c in c.UserData, for
+// use by all CONNECT requests on the connection.
 func (p *listenerPort) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.Remote)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{

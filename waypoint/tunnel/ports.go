@@ -16,9 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A port is one bound address. Its listener configuration is looked up for each
-// connection, so that a push applies to new connections without a gap in
-// listening.
+// A listenerPort is one bound address. Its listener configuration is looked up
+// for each connection, so that a push applies to new connections without a gap
+// in listening.
 type listenerPort struct {
 	server   *Server
 	addr     netip.AddrPort
@@ -78,9 +78,9 @@ func (s *Server) Bind(prog *compiled.Config) error {
 	return failed
 }
 
-// canServe reports whether l should be bound now. It returns false only while
-// the listener is waiting for its certificates. A listener with unsupported
-// configuration is bound, so that connecting clients get an error.
+// shouldBindListener reports whether l should be bound now. It returns false
+// only while the listener is waiting for its certificates. A listener with
+// unsupported configuration is bound, so that connecting clients get an error.
 func (s *Server) shouldBindListener(l *compiled.Listener) bool {
 	if l.ConfigErr != nil || l.TLS == nil {
 		return true

@@ -26,14 +26,14 @@ func (s *Server) Recheck() {
 	}
 }
 
-// A configView is a tunnel's state under one compiled configuration. It is
-// immutable.
+// A tunnelConfigView is a tunnel's state under one compiled configuration. It
+// is immutable.
 type tunnelConfigView struct {
 	config *compiled.Config
-	// portChain serves CONNECT requests, and chain serves the tunnel's
+	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
-	// result applies to everything that is in flight in the tunnel.
+	// recheckResult applies to everything that is in flight in the tunnel.
 	recheckResult recheck.Result
 
 	// The following fields concern new HTTP requests in the tunnel.
@@ -43,8 +43,8 @@ type tunnelConfigView struct {
 	// needsAdmission is true if the tunnel must first pass a network filter
 	// that was added or changed.
 	needsAdmission bool
-	// deadline, if not nil, is when the tunnel stops accepting requests because
-	// a guard for CONNECT requests was added or changed.
+	// drainDeadline, if not nil, is when the tunnel stops accepting requests
+	// because a guard for CONNECT requests was added or changed.
 	drainDeadline *time.Time
 }
 
@@ -66,8 +66,8 @@ func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	return v.destinationChain
 }
 
-// currentView returns the view for the active configuration. It never waits for
-// a service.
+// currentConfigView returns the tunnel's filter chains and recheck result under
+// the active configuration. It never waits for an external service.
 func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	if v := c.configView.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
@@ -98,8 +98,8 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	return v
 }
 
-// compareLocked fills in v by comparing its chains with the filters that the
-// tunnel has passed.
+// compareChainsLocked fills in v by comparing its chains with the filters that
+// the tunnel has passed.
 func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
 		v.recheckResult, v.closed = recheck.Result{Action: recheck.Drain}, true
@@ -119,16 +119,17 @@ func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 	}
 }
 
-// hasNetworkFilters reports whether the tunnel is responsible for the network
-// filters of v.chain. A TCP session rechecks them itself.
+// hasNetworkFilters reports whether the tunnel is responsible for rechecking
+// the network filters of v.destinationChain. A TCP session rechecks them
+// itself.
 func (c *tunneledConn) hasNetworkFilters(v *tunnelConfigView) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
 
-// readmit runs changed network filters for a new request in an open tunnel, and
-// returns the resulting view. A service that has already allowed the tunnel is
-// not called again.
+// rerunNetworkFilters runs changed network filters for a new request in an open
+// tunnel, and returns the resulting view. A service that has already allowed
+// the tunnel is not called again.
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
@@ -166,8 +167,9 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 	}
 }
 
-// admitOnCopy runs the network filters of chain on a copy of conn, unless they
-// have the same guards as the plan that conn has passed.
+// runFiltersOnConnCopy runs the network filters of chain on a copy of conn. It
+// skips them if their guards (filters that can reject a connection) are the
+// same as in the plan that conn has already passed.
 func runFiltersOnConnCopy(
 	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
@@ -179,8 +181,9 @@ func runFiltersOnConnCopy(
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
-// drainDeadline returns when tunnels stop accepting requests if they were
-// opened before the guards of chain took effect. An idle tunnel is not
+// drainDeadline returns the time at which older tunnels stop accepting
+// requests. It applies to tunnels that were opened before the guards of chain
+// (filters that can reject a request) took effect. An idle tunnel is not
 // rechecked until its next request, so the port remembers the time of the
 // change.
 func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {

@@ -41,9 +41,10 @@ const (
 	neverReprobe    = 100 * 365 * 24 * time.Hour
 )
 
-// watch starts monitoring the tunnel c, whose client has not sent data yet. It
-// logs a failure if the client stays silent and the service is server-first.
-// The cost is negligible for a service that has already responded to requests.
+// watchSilentClient starts monitoring the tunnel c, whose client has not sent
+// data yet. It logs a failure if the client stays silent and the service is
+// server-first. The cost is negligible for a service that has already responded
+// to requests.
 func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return

@@ -8,8 +8,8 @@
 //	tunnel.go       selects the service, protocol and filter chain of a tunnel,
 //	                and passes it to package exchange or package tcpproxy
 //	recheck.go      applies a configuration push to open tunnels and connections
-//	parked.go       parks a tunnel whose client has not sent data yet
-//	serverfirst.go  detects that such a client is waiting for the server
+//	idle_parking.go       parks a tunnel whose client has not sent data yet
+//	server_first_protocol.go  detects that such a client is waiting for the server
 package tunnel
 
 import (
@@ -185,9 +185,11 @@ type tunneledConn struct {
 	// admitting is held while changed network filters see the tunnel, which may
 	// involve calling a service. It is taken before mu.
 	admitMu sync.Mutex
-	// mu is held while a view is computed. It guards admission and networkPlan.
-	mu                sync.Mutex
-	networkFilterPlan *recheck.FilterPlan              // the network filters that an HTTP tunnel has passed
+	// mu is held while a view is computed. It guards admission and
+	// networkFilterPlan.
+	mu sync.Mutex
+	// The network filters that an HTTP tunnel has passed.
+	networkFilterPlan *recheck.FilterPlan
 	configView        atomic.Pointer[tunnelConfigView] // nil until it is first needed
 	initialConfigView tunnelConfigView                 // saves an allocation while no push arrives
 }
@@ -253,8 +255,8 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	}
 }
 
-// shouldContinueAfter reports whether a connection is still served after its
-// inspection failed with err. It is then treated as neither HTTP nor TLS.
+// canServeAfterSniffError reports whether a connection is still served after
+// its inspection failed with err. It is then treated as neither HTTP nor TLS.
 func canServeAfterSniffError(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
@@ -269,7 +271,7 @@ func inspectionResetCode(err error) message.ResetCode {
 }
 
 // readClientHello reads the client's TLS ClientHello and stores its server name
-// in c.info.
+// in c.connInfo.
 func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	h, err := o.ReadClientHello()
 	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
@@ -333,7 +335,8 @@ func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chai
 	s.serveWithHTTPCodec(c, chain.HTTP.Codec, prefix)
 }
 
-// serveCodec determines the client's HTTP version and serves its requests.
+// serveWithHTTPCodec determines the client's HTTP version and serves its
+// requests.
 func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
 	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
 	switch {
@@ -389,8 +392,8 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 	}
 }
 
-// newConnRecord returns a record for a connection that ended before any request
-// or TCP session started.
+// newConnRecord returns a telemetry record for a connection that ended before
+// any request or TCP session started.
 func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
 	in.FillRecord(r)

@@ -81,8 +81,8 @@ type Table struct {
 	// ListedMessages holds the names of the messages that have a section in
 	// fields.txt.
 	ListedMessages map[string]bool
-	// securePrefixes lists the prefixes of message names whose unlisted fields
-	// fail closed.
+	// failClosedPrefixes lists the prefixes of message names whose unlisted
+	// fields fail closed.
 	failClosedPrefixes []string
 }
 

@@ -19,7 +19,8 @@ type wrapperMessage[T any] interface {
 	GetValue() T
 }
 
-// Or returns the value in w, or def if w is nil.
+// ValueOr returns the value in the protobuf wrapper w, or the default def if w
+// is nil.
 func ValueOr[T any, W wrapperMessage[T]](w W, def T) T {
 	var unset W
 	if w == unset {
@@ -28,7 +29,7 @@ func ValueOr[T any, W wrapperMessage[T]](w W, def T) T {
 	return w.GetValue()
 }
 
-// Duration returns d as a time.Duration, or def if d is nil.
+// DurationOr returns d as a time.Duration, or def if d is nil.
 func DurationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 	if d == nil {
 		return def

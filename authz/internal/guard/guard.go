@@ -25,18 +25,18 @@ const DeniedMessage = "RBAC: access denied"
 type Decision struct {
 	Allowed bool
 	// Reason is a sentence that explains a denial, for use in logs. It is empty
-	// if the request is allowed and DryRun is false.
+	// if the request is allowed and DeniedByDryRun is false.
 	Reason string
 	// Policy is the <namespace>/<name> of the policy that denied the request.
 	// It is empty if no policy matched or none was evaluated.
 	Policy string
-	// DryRun is true if the request is allowed, but would be denied if the
-	// dry-run policies were enforced. Reason and Policy then describe that
+	// DeniedByDryRun is true if the request is allowed, but would be denied if
+	// the dry-run policies were enforced. Reason and Policy then describe that
 	// denial.
 	DeniedByDryRun bool
 }
 
-// Message returns the log message for a denial or a dry-run denial.
+// LogMessage returns the log message for a denial or a dry-run denial.
 func (v *Decision) LogMessage() string {
 	if v.DeniedByDryRun {
 		return "request would be denied by a dry-run policy"
@@ -148,7 +148,8 @@ func ValidateSPIFFEID(identity string) error {
 	return nil
 }
 
-// PeerState is an [authz.FilterState] that contains only the client's identity.
+// IdentityFilterState is an [authz.FilterState] that contains only the client's
+// identity.
 type IdentityFilterState string
 
 // FilterState implements [authz.FilterState].
@@ -156,8 +157,8 @@ func (p IdentityFilterState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
-// SetPeer sets the client's identity in r. An empty identity marks the client
-// as unknown.
+// SetPeerIdentity sets the client's identity in r. An empty identity marks the
+// client as unknown.
 func SetPeerIdentity(r *authz.Request, identity string) {
 	if identity == "" {
 		r.PeerUnknown = true

@@ -24,8 +24,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// namedCodeBlock matches a Markdown code block that has a file name after its
-// language.
+// namedCodeBlockPattern matches a Markdown code block that has a file name
+// after its language.
 var namedCodeBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
 
 // createGuideModule writes the files in the guide to a new module that depends

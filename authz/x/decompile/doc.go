@@ -2,13 +2,13 @@
 // that istiod generated from them.
 //
 //	for _, p := range decompile.Policies(filters) {
-//		// Use p.Spec, or report p.Problem and p.RBAC.
+//		// Use p.Spec, or report p.DecompileProblem and p.RBAC.
 //	}
 //
 // The package never guesses at rules. Each recovered policy is compiled again
 // with package istio and must produce the same RBAC as the input. If a rule
 // does not have the structure that istiod generates, its policy is returned
-// with a Problem and with the original RBAC rules for inspection.
+// with a DecompileProblem and with the original RBAC rules for inspection.
 //
 // RBAC does not record the targets of a policy, so the caller must add
 // targetRefs. It also does not distinguish equivalent ways of writing a rule,

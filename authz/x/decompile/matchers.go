@@ -15,10 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A valueByKey lists the possible origins of one RBAC matcher. It maps a
-// condition key to the value, in policy notation, that would produce the
-// matcher. There are several entries if istiod generates the same matcher for
-// different fields.
+// A valueByConditionKey lists the AuthorizationPolicy values from which istiod
+// could have generated one RBAC matcher. It maps a condition key, such as
+// source.principal, to the value in policy notation. There are several entries
+// if istiod generates the same matcher for different fields.
 type valueByConditionKey map[string]string
 
 // These constants hold the keys of the operation fields and other fixed strings

@@ -30,8 +30,8 @@ type Filter struct {
 // selector or targetRefs, because RBAC does not record them.
 type Policy struct {
 	istio.Policy
-	// Problem explains why the rules could not be recovered, in which case Spec
-	// has none. It is empty if compiling Spec produces the same RBAC.
+	// DecompileProblem explains why the rules could not be recovered, in which
+	// case Spec has none. It is empty if compiling Spec produces the same RBAC.
 	DecompileProblem string
 	// RBAC holds the original RBAC rules of the policy, keyed by name.
 	RBAC map[string]*rbacv3.Policy

@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A conjunct is one operand of an RBAC "and". It requires an attribute to match
-// one of several values or, if negated, none of them. The values are stored per
-// policy key, because different keys can produce the same RBAC.
+// An andOperand is one operand of an RBAC "and". It requires an attribute to
+// match one of several values or, if negated, none of them. The values are
+// stored per policy key, because different keys can produce the same RBAC.
 type andOperand struct {
 	valuesByKey map[string][]string
 	negated     bool
@@ -169,8 +169,9 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (andOperand, error)
 	return it, err
 }
 
-// mergeValues combines the values in all into a conjunct, using the keys that
-// all of them have in common. It returns an error if there is no such key.
+// mergeIntoOperand combines matcherValues into one andOperand, using the
+// condition keys that all elements have in common. It returns an error if there
+// is no such key.
 func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand, bool, error) {
 	out := andOperand{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
@@ -192,11 +193,12 @@ func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand
 	return out, false, nil
 }
 
-// splitFieldsAndConditions determines which conjuncts of the alternatives were
-// written in "to" or "from", and which in "when". istiod appends the conditions
-// to every alternative, so they form a common suffix. The function picks the
-// shortest suffix that leaves the remaining conjuncts in the order of slots.
-// For a rule without "to" or "from", fields is nil.
+// splitFieldsAndConditions determines which operands of each alternative were
+// written in a rule's "to" or "from" section, and which in "when". istiod
+// appends the conditions to every alternative, so they form a common suffix.
+// The function picks the shortest suffix that leaves the remaining operands in
+// the order of fieldKeys. For a rule without "to" or "from", the result fields
+// is nil.
 func splitFieldsAndConditions(
 	alternatives [][]andOperand, fieldKeys []string,
 ) (fields []map[string]andOperand, when []andOperand, err error) {
@@ -231,9 +233,9 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// assignToFields assigns each of items, in order, to one of the field keys in
-// slots. The result is keyed by field, with the prefix "not " for negative
-// fields. It returns false if the items do not fit that order.
+// assignOperandsToFields assigns each operand in items, in order, to one of
+// fieldKeys. The result is keyed by field, with the prefix "not " for negative
+// fields. It returns false if the operands do not fit that order.
 func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]andOperand, bool) {
 	out, at := map[string]andOperand{}, 0
 	for _, it := range items {
@@ -254,8 +256,8 @@ func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]
 	return out, true
 }
 
-// conditionKey returns the key under which the conjunct can be written as a
-// condition, or "" if there is none.
+// conditionKey returns the key under which the operand can be written as a
+// "when" condition, or "" if there is none.
 func conditionKey(it *andOperand) string {
 	for _, key := range slices.Sorted(maps.Keys(it.valuesByKey)) {
 		if key != keyHost && key != keyMethod && key != keyPath {
@@ -265,9 +267,9 @@ func conditionKey(it *andOperand) string {
 	return ""
 }
 
-// appendCondition appends the conjunct to list as a condition. A negated
-// conjunct is merged into the previous condition if that has the same key and
-// no notValues.
+// appendCondition appends the operand to list as a "when" condition. A negated
+// operand is merged into the previous condition if that condition has the same
+// key and no notValues.
 func appendCondition(list []*securityv1beta1.Condition, it *andOperand) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {

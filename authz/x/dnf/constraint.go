@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A Dimension is a request attribute that a [Constraint] can restrict. Kind is
+// A RequestAttribute is an attribute that a [Constraint] can restrict. Kind is
 // the type of attribute. Name distinguishes attributes of the same kind, such
 // as different headers.
 type RequestAttribute struct {
@@ -22,7 +22,8 @@ type RequestAttribute struct {
 	Name string
 }
 
-// A Kind is the type of request attribute that a [Dimension] refers to.
+// An AttributeKind is the type of a [RequestAttribute], such as a path or a
+// header.
 type AttributeKind string
 
 // The kinds of request attributes. The values appear in reports.
@@ -72,20 +73,20 @@ type negatableField struct {
 	kind              AttributeKind
 }
 
-// SourceConstraints returns the constraints of the source s, whose field path
-// in the policy is at.
+// SourceConstraints returns the constraints of the rule source s. The argument
+// fieldPath is the path of s in the policy.
 func SourceConstraints(fieldPath string, s *securityv1beta1.Source) []Constraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
 
-// OperationConstraints returns the constraints of the operation o, whose field
-// path in the policy is at.
+// OperationConstraints returns the constraints of the rule operation o. The
+// argument fieldPath is the path of o in the policy.
 func OperationConstraints(fieldPath string, o *securityv1beta1.Operation) []Constraint {
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }
 
-// ConditionConstraints returns a constraint for each condition in when. The
-// parameter at is the field path of the rule that contains the conditions.
+// ConditionConstraints returns one constraint for each of a rule's "when"
+// conditions. The argument fieldPath is the path of the rule in the policy.
 func ConditionConstraints(fieldPath string, when []*securityv1beta1.Condition) []Constraint {
 	var out []Constraint
 	for i, c := range when {
@@ -134,7 +135,8 @@ func (d RequestAttribute) IsHTTPOnly() bool {
 	return false
 }
 
-// DimensionOf returns the request attribute that the condition key refers to.
+// AttributeForConditionKey returns the request attribute that the condition key
+// refers to.
 func AttributeForConditionKey(key string) RequestAttribute {
 	name, sub, _ := strings.Cut(key, "[")
 	sub = strings.TrimSuffix(sub, "]")
@@ -178,8 +180,8 @@ func AttributeForConditionKey(key string) RequestAttribute {
 	return RequestAttribute{Unknown, key}
 }
 
-// Compile returns a matcher for requests that satisfy all of the given
-// constraints. The constraints are interpreted as in an ALLOW policy in
+// CompileConstraints returns a matcher for requests that satisfy all of the
+// given constraints. The constraints are interpreted as in an ALLOW policy in
 // namespace.
 func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (Matcher, error) {
 	rule := &securityv1beta1.Rule{}

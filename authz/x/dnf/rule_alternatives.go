@@ -1,19 +1,19 @@
 // Package dnf expands the rules of AuthorizationPolicies into disjunctive
 // normal form. A rule matches a request if any of its from entries, any of its
 // to entries and all of its conditions match. Each pair of a from and a to
-// entry therefore forms an [Alternative], which matches if all of its
+// entry therefore forms a [RuleAlternative], which matches if all of its
 // [Constraint] values are satisfied.
 //
-//	for _, a := range dnf.Expand(policies) {
+//	for _, a := range dnf.ExpandRules(policies) {
 //		fmt.Println(a.Location(), a.Constraints)
 //	}
 //
-// Constraints on the same request attribute share a [Dimension], however they
-// are written. For example, principals, namespaces and a condition on
-// source.principal all constrain the source. Dimensions are independent of each
-// other, so an alternative can match a request if and only if each of its
-// dimensions can be satisfied. Witness generation, coverage and lint rely on
-// this property.
+// Constraints on the same request attribute share a [RequestAttribute], however
+// they are written. For example, principals, namespaces and a condition on
+// source.principal all constrain the source. Attributes are independent of each
+// other, so an alternative can match a request if and only if the constraints
+// on each of its attributes can be satisfied. Witness generation, coverage and
+// lint rely on this property.
 //
 // The API of this package may change in any release.
 package dnf
@@ -29,10 +29,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// An Alternative is the combination of one from entry and one to entry of a
-// rule with all of the rule's conditions.
+// A RuleAlternative is one way in which an AuthorizationPolicy rule can match.
+// It combines one "from" entry and one "to" entry of the rule with all of the
+// rule's conditions.
 type RuleAlternative struct {
-	PolicyIndex int // index into the input of Expand
+	PolicyIndex int // index into the input of ExpandRules
 	RuleIndex   int // index into spec.rules
 	// FromIndex and ToIndex are the indexes of the rule's from and to entries,
 	// or -1 if the rule has no such entries.
@@ -50,18 +51,18 @@ type Constraint struct {
 	// form of a source or operation field, such as "principals", or the key of
 	// a condition.
 	Name string
-	// Dimension is the request attribute that the constraint restricts.
+	// Attribute is the request attribute that the constraint restricts.
 	Attribute RequestAttribute
-	// Field and NotField are the paths of Values and NotValues in the policy,
-	// such as spec.rules[0].from[0].source.principals.
+	// FieldPath and NotFieldPath are the paths of Values and NotValues in the
+	// policy, such as spec.rules[0].from[0].source.principals.
 	FieldPath, NotFieldPath string
 	Values, NotValues       []string
 	// HTTPOnly is true if TCP connections do not have the attribute.
 	HTTPOnly bool
 }
 
-// Expand returns the alternatives of all rules of policies, in order. A policy
-// without rules has no alternatives.
+// ExpandRules returns the alternatives of all rules of policies, in order. A
+// policy without rules has no alternatives.
 func ExpandRules(policies []istio.Policy) []RuleAlternative {
 	var out []RuleAlternative
 	for i := range policies {
@@ -94,8 +95,8 @@ func ExpandRules(policies []istio.Policy) []RuleAlternative {
 	return out
 }
 
-// entryIndexes returns the indexes of a list of length n, or the single index
-// -1 if the list is empty.
+// indexesOrMinusOne returns the indexes of a list of length n, or the single
+// index -1 if the list is empty.
 func indexesOrMinusOne(n int) []int {
 	if n == 0 {
 		return []int{-1}
@@ -107,21 +108,21 @@ func indexesOrMinusOne(n int) []int {
 	return out
 }
 
-// Action returns the action of the policy that a belongs to.
+// Action returns the action of the policy that contains the alternative.
 func (a *RuleAlternative) Action() securityv1beta1.AuthorizationPolicy_Action {
 	return a.policy.Spec.GetAction()
 }
 
-// Policy returns the policy that a belongs to.
+// Policy returns the policy that contains the alternative.
 func (a *RuleAlternative) Policy() *istio.Policy { return a.policy }
 
-// Location returns the name of a's policy and a's position in it, such as
-// "shop/readers rules[0] from[1] to[0]".
+// Location returns the name of the alternative's policy and its position in
+// that policy, such as "shop/readers rules[0] from[1] to[0]".
 func (a *RuleAlternative) Location() string {
 	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
 
-// LocationInPolicy is like [Alternative.Location] but omits the name of the
+// LocationInPolicy is like [RuleAlternative.Location] but omits the name of the
 // policy.
 func (a *RuleAlternative) LocationInPolicy() string {
 	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
@@ -134,8 +135,8 @@ func (a *RuleAlternative) LocationInPolicy() string {
 	return s
 }
 
-// Key returns a string that is equal for alternatives with the same action,
-// namespace and constraints.
+// EquivalenceKey returns a string that is equal for alternatives with the same
+// action, namespace and constraints.
 func (a *RuleAlternative) EquivalenceKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
@@ -145,8 +146,8 @@ func (a *RuleAlternative) EquivalenceKey() string {
 	return b.String()
 }
 
-// Dimensions returns the request attributes that a constrains, without
-// duplicates.
+// ConstrainedAttributes returns the request attributes that the alternative
+// constrains, without duplicates.
 func (a *RuleAlternative) ConstrainedAttributes() []RequestAttribute {
 	var out []RequestAttribute
 	for _, t := range a.Constraints {
@@ -164,8 +165,9 @@ type Matcher struct{ policySet *authz.PolicySet }
 // Match reports whether r matches the compiled rule.
 func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Policy != "" }
 
-// Matcher compiles a by itself for the target t. The matcher treats uncertain
-// request attributes in the same way as the action of a's policy does.
+// CompileMatcher compiles only this alternative for the target t. The matcher
+// treats uncertain request attributes in the same way as the action of the
+// alternative's policy does.
 func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
 	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
 }

@@ -20,7 +20,7 @@ type tokenLocation struct {
 
 func (p tokenLocation) String() string { return fmt.Sprintf("the %s %s", p.kind, p.name) }
 
-// locationsOf returns the token locations that r specifies, or the default
+// tokenLocationsOf returns the token locations that r specifies, or the default
 // locations if it specifies none.
 func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 	var out []tokenLocation
@@ -39,9 +39,9 @@ func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 	return out
 }
 
-// Extract returns the token that q carries in one of the locations of rules, or
-// "" if there is none. It returns an error if such a location holds something
-// other than a JWT, for which a proxy rejects the request with status 401.
+// ExtractToken returns the token that q carries in one of the locations of
+// rules, or "" if there is none. It returns an error if such a location holds
+// something other than a JWT, for which a proxy rejects the request with status 401.
 func ExtractToken(q *query.Query, rules []Rule) (string, error) {
 	for i := range rules {
 		for _, p := range rules[i].tokenLocations {

@@ -32,8 +32,8 @@ type Token struct {
 	DecodeErr error // set if the JWT cannot be decoded
 }
 
-// Read parses text, which is either JSON claims, an encoded JWT, or the name of
-// a file that contains one of these.
+// ReadToken parses text, which is either JSON claims, an encoded JWT, or the
+// name of a file that contains one of these.
 func ReadToken(text string) (*Token, error) {
 	text = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(text), "\ufeff"))
 	if bare := strings.Trim(text[len(bearerPrefixPattern.FindString(text)):],
@@ -303,8 +303,8 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]a
 	return out
 }
 
-// ApplyFilter simulates the JWT filter for a request whose token is given by
-// q.Claims. It returns the reason why the request is rejected, or "" if it
+// SimulateJWTFilter simulates the JWT filter for a request whose token is given
+// by q.Claims. It returns the reason why the request is rejected, or "" if it
 // proceeds. In the latter case it sets q.Claims to the claims that policies
 // see.
 func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []Rule) string {

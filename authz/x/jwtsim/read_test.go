@@ -8,8 +8,8 @@ import (
 	"unicode/utf16"
 )
 
-// TestReadAcceptsPastedTokens verifies that Read accepts a token as users copy
-// and save it: with its header name, in quotes, and in the encodings that
+// TestReadAcceptsPastedTokens verifies that ReadToken accepts a token as users
+// copy and save it: with its header name, in quotes, and in the encodings that
 // editors use.
 func TestReadAcceptsPastedTokens(t *testing.T) {
 	const plain = "eyJhbGciOiJub25lIn0.eyJpc3MiOiJhIn0." // {"iss":"a"}

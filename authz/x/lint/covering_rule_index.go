@@ -8,12 +8,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A coverIndex finds the alternatives that may cover a given alternative. To
-// cover an alternative, a candidate must cover each of its values, so
-// candidates can be looked up by the keys of their values (see patternIndex).
-// Each candidate is stored under the keys of its constraint with the rarest
-// keys, which are called its anchors. Even with thousands of alternatives for
-// one target, each is then compared with only a few others.
+// A coveringRuleIndex finds the rule alternatives that may cover a given
+// alternative, that is, match every request that it matches. A candidate must
+// cover each of the alternative's values, so candidates can be looked up by the
+// keys of their values (see patternIndex). Each candidate is stored under the
+// keys of its constraint with the rarest keys. Even with thousands of
+// alternatives for one target, each is then compared with only a few others.
 type coveringRuleIndex struct {
 	patternIndex
 	candidatesByKey     map[patternKey][]coveringCandidate
@@ -68,8 +68,8 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 	return c
 }
 
-// anchorSets returns one list of keys for each constraint of a in which every
-// value has a key.
+// keysPerConstraint returns one list of index keys for each constraint of the
+// alternative a. It omits a constraint if one of its values has no key.
 func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patternKey {
 	var out [][]patternKey
 	for i := range a.Constraints {
@@ -90,7 +90,8 @@ func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patter
 	return out
 }
 
-// candidates returns the indexed alternatives that may cover a, in input order.
+// candidatesCovering returns, in input order, the indexed alternatives that may
+// match every request that the alternative a matches.
 func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coveringCandidate {
 	out := slices.Clone(c.unindexedCandidates)
 	for i := range a.Constraints {
@@ -116,7 +117,7 @@ func (c *coveringRuleIndex) candidatesCovering(a *dnf.RuleAlternative) []coverin
 	return slices.CompactFunc(out, func(a, b coveringCandidate) bool { return a.inputOrder == b.inputOrder })
 }
 
-// anchorKey returns the index key of v, a value of constraint t. The key of a
+// keyForValue returns the index key of v, a value of constraint t. The key of a
 // client identity is its namespace and service account, or only its namespace.
 // It returns false for values that can be written in several ways.
 func (c *coveringRuleIndex) keyForValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (patternKey, bool) {

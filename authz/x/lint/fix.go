@@ -61,8 +61,9 @@ type proposedEdit struct {
 // findings have only hints.
 const maxVerifiedFixes = 2000
 
-// proposeEdit proposes replacing field with values as the fix for the most
-// recent finding. It does nothing if reported is false.
+// proposeEdit proposes a fix for the most recent finding: replace the value at
+// the path field of policy p with the given values. It does nothing if reported
+// is false, which means that no finding was added.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.verifyingFix {
 		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
@@ -104,8 +105,9 @@ func (l *linter) verifyFixes() {
 }
 
 // resolvesFinding reports whether an edit reduced the number of findings for
-// the given lint rule without adding findings for any rule. The maps before and
-// after hold the number of findings per lint rule.
+// the given lint rule without adding findings for any rule. Both maps hold the
+// number of findings per lint rule, one from before the edit and one from after
+// it.
 func resolvesFinding(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
@@ -142,8 +144,8 @@ func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1
 	return out
 }
 
-// changesOnlyEditedValue evaluates generated requests against the rule before
-// and after the edit o. It reports whether every request whose decision changes
+// editHasNoSideEffects evaluates generated requests against the rule before and
+// after the edit o. It reports whether every request whose decision changes
 // involves the corrected value. If the edit removes a value or a rule, no
 // decision may change.
 func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
@@ -228,8 +230,8 @@ func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	return !matters
 }
 
-// valueMatchers returns matchers for the value that o corrects and for its
-// replacement. It returns false if they cannot be built.
+// oldAndNewValueMatchers returns matchers for the value that o corrects and for
+// its replacement. It returns false if they cannot be built.
 func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.Field)
 	for _, t := range l.policyConstraints(o.policy) {
@@ -315,8 +317,8 @@ func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securi
 	return out, "spec." + strings.Join(steps, ".")
 }
 
-// cutIndex splits a field path into the list and its final index. If the path
-// does not end in an index, it returns field and 0.
+// cutTrailingIndex splits a field path into the list and its final index. If
+// the path does not end in an index, it returns field and 0.
 func cutTrailingIndex(field string) (list string, at int) {
 	i := strings.LastIndexByte(field, '[')
 	at, err := strconv.Atoi(strings.TrimSuffix(field[i+1:], "]"))

@@ -118,8 +118,9 @@ var fieldPathSegmentPattern = regexp.MustCompile(`[^.\[\]]+`)
 
 func splitFieldPath(field string) []string { return fieldPathSegmentPattern.FindAllString(field, -1) }
 
-// replaceAtPath replaces the element at the path at in the decoded document in
-// with values, and returns the document.
+// replaceAtPath replaces one element of a decoded YAML document with values,
+// and returns the document. The argument in is the document, and the argument
+// at is the path of the element.
 func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 	t.Helper()
 	switch in := in.(type) {

@@ -86,8 +86,8 @@ func (l *linter) checkPath(x policyFieldValue) {
 // path segment, such as [^/]+.
 var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
 
-// regexpToPatterns converts a regular expression to the closest policy path
-// patterns, or returns nil if there are none. The result same is true if the
+// regexpToPathPatterns converts a regular expression to the closest policy path
+// patterns, or returns nil if there are none. The second result is true if the
 // patterns match the same paths as the expression. Otherwise they could allow
 // or deny requests that the expression was not meant for.
 func regexpToPathPatterns(expression string) (patterns []string, same bool) {

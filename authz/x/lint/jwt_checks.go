@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// checkTokens cross-checks AuthorizationPolicies and RequestAuthentications.
+// checkJWTPolicies cross-checks AuthorizationPolicies and
+// RequestAuthentications.
 func (l *linter) checkJWTPolicies() {
 	authenticated, demanded := l.pairPoliciesWithAuthentications()
 	for _, p := range l.policies {
@@ -133,8 +134,8 @@ func isTokenConstraint(t dnf.Constraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
-// matchAuthentications pairs the policies that depend on a JWT with the
-// RequestAuthentications for the same target. It returns the policies whose
+// pairPoliciesWithAuthentications pairs the policies that depend on a JWT with
+// the RequestAuthentications for the same target. It returns the policies whose
 // tokens some RequestAuthentication verifies, and the RequestAuthentications
 // whose tokens some enforced policy depends on.
 func (l *linter) pairPoliciesWithAuthentications() (policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool) {

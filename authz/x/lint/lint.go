@@ -51,7 +51,7 @@ type Finding struct {
 	Severity Severity                `json:"severity"`
 	Object   string                  `json:"object"` // such as AuthorizationPolicy shop/readers
 	Location manifest.SourceLocation `json:"place"`
-	// Field is the path of the affected field, such as
+	// FieldPath is the path of the affected field, such as
 	// spec.rules[0].to[0].operation.paths[1].
 	FieldPath string `json:"field,omitempty"`
 	Message   string `json:"text"` // the problem and its consequence
@@ -102,7 +102,7 @@ func EscapeControlChars(text string) string {
 
 // Options configures [Check].
 type Options struct {
-	// Disabled lists the IDs of lint rules to skip.
+	// DisabledRules lists the IDs of lint rules to skip.
 	DisabledRules []string
 	// SeparateExamples indicates that the set is one variant of an input that
 	// has several, such as a repository of examples. Policies in different
@@ -133,7 +133,7 @@ func Check(set *manifest.Set, o Options) []Finding {
 	return l.findings
 }
 
-// SkippedRule is the ID of the lint rule that reports input that was not
+// SkippedInputRuleID is the ID of the lint rule that reports input that was not
 // checked.
 const SkippedInputRuleID = "input-skipped"
 
@@ -160,14 +160,15 @@ func (l *linter) reportSkippedInput() {
 	}
 }
 
-// Sort sorts findings by file and line.
+// SortFindings sorts findings by file and line.
 func SortFindings(findings []Finding) {
 	slices.SortStableFunc(findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.Location.File, b.Location.File), cmp.Compare(a.Location.Line, b.Location.Line))
 	})
 }
 
-// CountFailing returns the number of findings with a severity other than Info.
+// CountErrorsAndWarnings returns the number of findings with a severity other
+// than Info.
 func CountErrorsAndWarnings(findings []Finding) int {
 	n := 0
 	for _, f := range findings {

@@ -28,21 +28,22 @@ type linter struct {
 	policyGroups            map[policyGroupKey]*policyGroup
 	gatewayServiceAccounts  map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
 	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
-	// sampleCache caches request samples by their size limit and the indexes of
-	// their policies. An entry is nil if no sample can be generated for the
-	// policies.
-	requestSampleCache     map[string]*requestSample
-	sampleSearchCount      int // samples requested; see maxSearches
-	proposedEdits          []proposedEdit
-	findPolicyEnforcers    func(*istio.Policy) istio.Enforcement // set by checkMesh
-	constraintsCachePolicy *lintedPolicy                         // last argument of constraints
+	// requestSampleCache caches request samples by their size limit and the
+	// indexes of their policies. An entry is nil if no sample can be generated
+	// for the policies.
+	requestSampleCache  map[string]*requestSample
+	sampleSearchCount   int // samples requested; see maxSampleSearches
+	proposedEdits       []proposedEdit
+	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkMesh
+	// Last argument of policyConstraints.
+	constraintsCachePolicy *lintedPolicy
 	cachedConstraints      []dnf.Constraint
 	verifyingFix           bool // suppresses further proposed edits
 	separateExamples       bool // from Options.SeparateExamples
 }
 
-// A policy is an AuthorizationPolicy together with the facts that the linter
-// has derived about it.
+// A lintedPolicy is an AuthorizationPolicy together with the facts that the
+// linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
 	inputOrder      int // index in the input
@@ -94,21 +95,21 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// target returns the target for which parts of policies are compiled. Only its
-// trust domains matter.
+// compileTarget returns the Istio target for which the linter compiles parts of
+// policies. Only its trust domains matter.
 func (l *linter) compileTarget() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
 
-// report adds a finding for field of p, with the lint rule's default severity.
-// It returns false if the rule is disabled.
+// reportFinding adds a finding for the given field of policy p, with the lint
+// rule's default severity. It returns false if the rule is disabled.
 func (l *linter) reportFinding(p *lintedPolicy, rule, field, text, hint string) bool {
 	severity, on := l.severityByRule[rule]
 	return on && l.reportWithSeverity(severity, p, rule, field, text, hint)
 }
 
-// reportWithSeverity is like report but overrides the lint rule's default
-// severity.
+// reportWithSeverity adds a finding for the given field of policy p, like
+// reportFinding, but overrides the lint rule's default severity.
 func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, field, text, hint string) bool {
 	if _, on := l.severityByRule[rule]; !on || slices.Contains(p.disabledRules, rule) {
 		return false
@@ -122,7 +123,7 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 	return true
 }
 
-// A locatable is an input object that can return the file position of its
+// A fieldLocator is an input object that can return the file position of its
 // fields.
 type fieldLocator interface {
 	LocationToEdit(field string) manifest.SourceLocation
@@ -132,8 +133,8 @@ func (l *linter) addFinding(of fieldLocator, f Finding) {
 	l.findings, l.findingObjects = append(l.findings, f), append(l.findingObjects, of)
 }
 
-// reportAuthentication is like report but adds a finding for a
-// RequestAuthentication.
+// reportAuthenticationFinding adds a finding for the given field of the
+// RequestAuthentication ra, as reportFinding does for a policy.
 func (l *linter) reportAuthenticationFinding(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
 	if severity, on := l.severityByRule[rule]; on {
 		l.addFinding(ra, Finding{
@@ -167,8 +168,8 @@ func (p *lintedPolicy) isAllow() bool { return p.action() == securityv1beta1.Aut
 
 func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
 
-// consequence returns a message fragment that describes the effect of a rule of
-// p that never matches.
+// describeNeverMatchEffect returns a message fragment that describes the effect
+// of a rule of p that never matches.
 func (p *lintedPolicy) describeNeverMatchEffect() string {
 	if p.isAllow() {
 		return "so it allows nothing"
@@ -179,9 +180,9 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 	return "so it has no effect"
 }
 
-// constraints returns the constraints of all rules of p, each listed once. The
-// last result is cached because consecutive calls are usually for the same
-// policy.
+// policyConstraints returns the constraints of all rules of p, each listed
+// once. The last result is cached because consecutive calls are usually for the
+// same policy.
 func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
 	if l.constraintsCachePolicy == p {
 		return l.cachedConstraints

@@ -91,8 +91,8 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 	}
 }
 
-// hasSimilarPods reports whether a workload in p's namespace has a label whose
-// value looks like a misspelling of the value in p's selector.
+// hasPodsWithSimilarLabel reports whether a workload in p's namespace has a
+// label whose value looks like a misspelling of the value in p's selector.
 func (l *linter) hasPodsWithSimilarLabel(p *lintedPolicy) bool {
 	for name, value := range p.Spec.GetSelector().GetMatchLabels() {
 		for _, w := range l.manifests.Workloads(p.Namespace) {
@@ -130,9 +130,9 @@ func (l *linter) hasUnknownEnforcer(p *lintedPolicy, e *istio.Enforcement) bool 
 	return true
 }
 
-// reportNotAtWaypoint reports all policies with an unknown enforcer in a single
-// finding. One finding per policy would flood the output for a directory of
-// sidecar policies.
+// reportUnknownEnforcers reports all policies with an unknown enforcer in a
+// single finding. One finding per policy would flood the output for a directory
+// of sidecar policies.
 func (l *linter) reportUnknownEnforcers(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
@@ -520,7 +520,8 @@ func (l *linter) checkCustomAction(p *lintedPolicy) {
 			case len(l.manifests.MeshConfig.GetExtensionProviders()) == 0:
 				// The provider is usually added to MeshConfig when it is
 				// installed.
-			case len(l.manifests.UnbuiltKustomizations) > 0: // a kustomize patch may add the provider
+			case len(l.manifests.UnbuiltKustomizations) > 0:
+				// A kustomize patch may add the provider.
 				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name",
 					"The input may be incomplete: "+text, fix)
 			default:

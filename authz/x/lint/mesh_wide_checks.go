@@ -140,11 +140,11 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 	return ports
 }
 
-// targetsRoute reports whether a targetRef refers to an HTTPRoute.
+// isHTTPRouteRef reports whether a targetRef refers to an HTTPRoute.
 func isHTTPRouteRef(o istio.Object) bool { return o.Kind == "HTTPRoute" && o.Group == gatewayGroup }
 
-// reportRouteTarget reports a targetRef to an HTTPRoute, which istiod supports
-// only behind a feature flag.
+// reportHTTPRouteTarget reports a targetRef to an HTTPRoute, which istiod
+// supports only behind a feature flag.
 func (l *linter) reportHTTPRouteTarget(p *lintedPolicy, field string) {
 	switch {
 	case !p.isAllow() && !p.isDeny():

@@ -6,8 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A policyGroup holds, in input order, the policies that have the same action
-// key and are attached to the same scope.
+// A policyGroup holds, in input order, the policies that are attached to the
+// same scope and have the same action, dry-run flag and provider.
 type policyGroup struct {
 	policies []*lintedPolicy
 	index    *coveringRuleIndex // built on first use
@@ -18,10 +18,10 @@ type policyGroupKey struct {
 	actionKey string
 }
 
-// enclosingGroups returns groups that together contain every policy that has
-// the action key kind and applies wherever p does, including p itself if its
-// key matches. The groups can contain other policies too; use isWithinScopeOf
-// to filter them.
+// enclosingPolicyGroups returns groups that together contain every policy that
+// has the given action key (see actionKeyOf) and applies wherever p does. This
+// includes p itself if its key matches. The groups can contain other policies
+// too; use isWithinScopeOf to filter them.
 func (l *linter) enclosingPolicyGroups(p *lintedPolicy, actionKey string) []*policyGroup {
 	if len(p.targets) == 0 {
 		return nil
@@ -47,7 +47,8 @@ func (l *linter) enclosingPolicyGroups(p *lintedPolicy, actionKey string) []*pol
 	return out
 }
 
-// isWithinScopeOf reports whether o applies wherever p does.
+// isWithinScopeOf reports whether the policy o applies to every target that p
+// applies to.
 func (p *lintedPolicy) isWithinScopeOf(o *lintedPolicy) bool {
 	if p == o {
 		return true

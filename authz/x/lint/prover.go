@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A prover proves relations between the rules and patterns of policies in a
-// mesh, such as that one covers another. A false result always means "not
-// proved", not "disproved".
+// A ruleRelationProver proves relations between the rules and patterns of
+// policies in a mesh, such as that one covers another. A false result always
+// means "not proved", not "disproved".
 type ruleRelationProver struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher // compiled constraints
@@ -30,8 +30,8 @@ func newRuleRelationProver(t istio.Target) ruleRelationProver {
 	return ruleRelationProver{t, map[string]dnf.Matcher{}}
 }
 
-// coversAlternative reports whether every request that matches b also matches
-// a.
+// coversAlternative reports whether every request that matches the alternative
+// b also matches the alternative a.
 func (pr ruleRelationProver) coversAlternative(a, b *dnf.RuleAlternative) bool {
 	for i := range a.Constraints {
 		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
@@ -41,8 +41,9 @@ func (pr ruleRelationProver) coversAlternative(a, b *dnf.RuleAlternative) bool {
 	return true
 }
 
-// isImplied reports whether every request that matches b satisfies t, which is
-// a constraint of a.
+// isConstraintImplied reports whether every request that matches the
+// alternative b satisfies the constraint t. The constraint belongs to the
+// alternative a.
 func (pr ruleRelationProver) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	if len(t.Values) > 0 && !pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 && allMatch(o.Values, func(v string) bool { return pr.anyValueCovers(t, a, o, b, v) })
@@ -72,8 +73,9 @@ func (pr ruleRelationProver) anyConstraintSatisfies(
 	return false
 }
 
-// anyValueCovers reports whether the values of constraint t cover the value v
-// of constraint o. The constraints belong to a and b, respectively.
+// anyValueCovers reports whether the values of constraint t match everything
+// that v, a value of constraint o, matches. Constraint t belongs to the
+// alternative a, and o to the alternative b.
 func (pr ruleRelationProver) anyValueCovers(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
 ) bool {
@@ -116,7 +118,7 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 	return a.Policy().Namespace
 }
 
-// avoidsException reports whether no request that matches v, a value of
+// avoidsNegatedValue reports whether no request that matches v, a value of
 // constraint o, also matches n, a negated value of constraint t.
 func (pr ruleRelationProver) avoidsNegatedValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
@@ -129,8 +131,9 @@ func (pr ruleRelationProver) avoidsNegatedValue(
 	return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
-// countMatches returns the number of requests that satisfy t, which is a
-// constraint of a. It returns -1 if t does not compile.
+// countMatchingRequests returns the number of requests that satisfy the
+// constraint t, which belongs to the alternative a. It returns -1 if t does not
+// compile.
 func (pr ruleRelationProver) countMatchingRequests(
 	t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request,
 ) int {
@@ -155,7 +158,7 @@ func (pr ruleRelationProver) countMatchingRequests(
 	return n
 }
 
-// canonicalField returns the name of t, with condition keys mapped to the
+// canonicalFieldName returns the name of t, with condition keys mapped to the
 // equivalent source field. For example, source.principal becomes "principals".
 func canonicalFieldName(t *dnf.Constraint) string {
 	switch t.Name {
@@ -173,8 +176,8 @@ func canonicalFieldName(t *dnf.Constraint) string {
 	return t.Name
 }
 
-// sameValueSyntax reports whether a value has the same meaning in constraint t
-// of a as in constraint o of b.
+// sameValueSyntax reports whether a value has the same meaning in the
+// constraints t and o. They belong to the alternatives a and b, respectively.
 func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -197,10 +200,10 @@ func isSingleValued(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// exactRequests returns one request for each attribute value that v, a value of
-// t without wildcards, matches. A principal yields several requests because it
-// is expanded to all of the mesh's trust domains. The result is nil if the
-// matching values cannot be enumerated.
+// requestsForExactValue returns one request for each attribute value that v, a
+// value of t without wildcards, matches. A principal yields several requests
+// because it is expanded to all of the mesh's trust domains. The result is nil
+// if the matching values cannot be enumerated.
 func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -256,7 +259,7 @@ func (pr ruleRelationProver) principalAliases(v string) []string {
 	return out
 }
 
-// expandValue returns the fully qualified values that v, a value of t,
+// qualifiedValues returns the fully qualified values that v, a value of t,
 // represents in a policy in namespace.
 func (pr ruleRelationProver) qualifiedValues(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
@@ -290,8 +293,8 @@ func (pr ruleRelationProver) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.
 	})
 }
 
-// patternCovers reports whether the pattern a matches every value of dimension
-// d that the pattern b matches.
+// patternCovers reports whether the pattern a matches every value of the
+// attribute d that the pattern b matches.
 func patternCovers(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -339,8 +342,8 @@ func templateMatches(template, path string) bool {
 	return err == nil && t.Match(path)
 }
 
-// patternsDisjoint reports whether no value of dimension d matches both of the
-// patterns a and b.
+// patternsDisjoint reports whether no value of the attribute d matches both of
+// the patterns a and b.
 func patternsDisjoint(d dnf.RequestAttribute, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:

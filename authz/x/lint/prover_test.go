@@ -78,8 +78,8 @@ func TestProverIsSound(t *testing.T) {
 	}
 }
 
-// fieldValues lists the values from which random rules are built. It is small
-// so that rules often overlap.
+// sampleFieldValues lists the values from which random rules are built. It is
+// small so that rules often overlap.
 var sampleFieldValues = map[string][]string{
 	"principals": {
 		"*", "cluster.local/ns/a/sa/x", "cluster.local/ns/a/*", "cluster.local/ns/ab/sa/x", "*/sa/x",

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// checkStructure checks how the rules of each policy are composed.
+// checkRuleStructure checks how the rules of each policy are composed.
 func (l *linter) checkRuleStructure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
@@ -104,8 +104,8 @@ var publicPathPattern = regexp.MustCompile(
 		`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
 		`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
 
-// scrapePorts lists the ports of Istio's probes and metrics and the usual ports
-// of Prometheus exporters. Their clients are rarely in the mesh.
+// metricsAndProbePorts lists the ports of Istio's probes and metrics and the
+// usual ports of Prometheus exporters. Their clients are rarely in the mesh.
 const metricsAndProbePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
 
 // isPublicEndpointRule reports whether r has only to entries, each of which
@@ -172,7 +172,7 @@ func ruleSections(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// checkOnlyExceptions reports rule i of an ALLOW policy if one of its
+// checkOnlyNegativeFields reports rule i of an ALLOW policy if one of its
 // alternatives has only negative fields.
 func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	if !p.isAllow() {
@@ -206,9 +206,9 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	}
 }
 
-// hasRulesForExceptions reports whether every value that t excludes is listed
-// as a positive value elsewhere in p. If so, the author has considered both
-// cases.
+// hasRulesForExcludedValues reports whether every value that t excludes is
+// listed as a positive value elsewhere in p. If so, the author has considered
+// both cases.
 func (p *lintedPolicy) hasRulesForExcludedValues(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
@@ -219,7 +219,8 @@ func (p *lintedPolicy) hasRulesForExcludedValues(t *dnf.Constraint) bool {
 	})
 }
 
-// checkContradictions reports the alternatives of p that no request can match.
+// checkContradictions reports the rule alternatives of policy p that no request
+// can match.
 func (l *linter) checkContradictions(p *lintedPolicy) {
 	pr := newRuleRelationProver(l.compileTarget())
 	for i := range p.alternatives {
@@ -232,8 +233,9 @@ func (l *linter) checkContradictions(p *lintedPolicy) {
 	}
 }
 
-// findContradiction returns the reason why no request can match a, and the
-// field that causes it. It returns empty strings if it finds no contradiction.
+// findContradiction returns the reason why no request can match the alternative
+// a, and the field that causes the contradiction. It returns empty strings if
+// it finds none.
 func (pr ruleRelationProver) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -377,8 +379,8 @@ func (l *linter) checkAdditiveAllows() {
 	}
 }
 
-// soleSection returns "from" or "to" if every rule of p has only that section.
-// Otherwise it returns "".
+// onlyFromOrToSection returns "from" or "to" if every rule of p has only that
+// section. Otherwise it returns "".
 func (p *lintedPolicy) onlyFromOrToSection() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {

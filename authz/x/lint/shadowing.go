@@ -116,8 +116,8 @@ func (l *linter) checkShadowedRule(pr ruleRelationProver, index, rule int, mine 
 	return true
 }
 
-// ifBothAppliedPrefix starts the message of a finding about two policies that
-// are not necessarily applied together.
+// ifBothAppliedMessagePrefix starts the message of a finding about two policies
+// that are not necessarily applied together.
 const ifBothAppliedMessagePrefix = "If both policies are applied: "
 
 // inSeparateExamples reports whether p and o belong to different examples and
@@ -166,9 +166,9 @@ const (
 	quickSampleSize         = 60   // requests; enough for most rules
 	fullSampleSize          = 3000 // requests
 	maxComparedAlternatives = 300  // per group of compared policies
-	// maxSearches limits the number of request samples that are generated, at
-	// tens of milliseconds each. Rules that would need further samples are not
-	// checked.
+	// maxSampleSearches limits the number of request samples that are
+	// generated, at tens of milliseconds each. Rules that would need further
+	// samples are not checked.
 	maxSampleSearches = 150
 	// maxCachedSamples limits the number of cached request samples. It is
 	// enough for one namespace, whose policies are adjacent in the input.
@@ -182,9 +182,10 @@ type requestSample struct {
 	matchers []ruleMatcher
 }
 
-// coverCandidates returns, in input order, the alternatives that may cover a,
-// which is an alternative of p. It considers the policies that have the action
-// key kind and apply wherever p does.
+// findCoveringCandidates returns, in input order, the rule alternatives that
+// may match every request that the alternative a of policy p matches. It
+// considers the policies that apply wherever p does and whose action key (see
+// actionKeyOf) equals the argument kind.
 func (l *linter) findCoveringCandidates(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringCandidate {
 	var out []coveringCandidate
 	for _, peers := range l.enclosingPolicyGroups(p, kind) {
@@ -209,9 +210,9 @@ type ruleMatcher struct {
 	ruleIndex int
 }
 
-// checkPossiblyShadowed reports a rule of p if every generated request that
-// matches it also matches another rule. Rules for which redundant returns true
-// are ignored.
+// checkPossiblyShadowed reports the given rule of p if every generated request
+// that matches it also matches another rule. It ignores the other rules for
+// which isRedundant returns true.
 func (l *linter) checkPossiblyShadowed(
 	pr ruleRelationProver, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
@@ -269,7 +270,8 @@ func (c *requestSample) findExclusiveMatch(
 }
 
 // isDisjointFromOtherRules reports whether the given rule of p has an
-// alternative that provably shares no request with any other rule of members.
+// alternative that provably shares no request with any other rule of the
+// policies in members.
 func (pr ruleRelationProver) isDisjointFromOtherRules(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
@@ -314,9 +316,9 @@ func (pr ruleRelationProver) alternativesDisjoint(a, b *dnf.RuleAlternative) boo
 	return false
 }
 
-// peerPolicies returns the policies that have the same action as p and apply
-// wherever p does, including p. It returns nil if they have fewer than two
-// alternatives in total, or too many to compare.
+// comparablePolicies returns the policies that have the same action as p and
+// apply wherever p does, including p. It returns nil if they have fewer than
+// two alternatives in total, or too many to compare.
 func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
@@ -340,9 +342,9 @@ func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
 	return out
 }
 
-// sampleRequests generates up to limit requests from the constants in members
-// and compiles a matcher for each alternative. It returns nil if the policies
-// do not compile or maxSearches is exceeded.
+// sampleRequests generates up to limit requests from the constants of the
+// policies in members, and compiles a matcher for each rule alternative. It
+// returns nil if the policies do not compile or maxSampleSearches is exceeded.
 func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy

@@ -59,8 +59,8 @@ func (l *linter) checkValue(t dnf.Constraint, x policyFieldValue) {
 	}
 }
 
-// A fieldValue is one value in a policy, together with its field path and the
-// list that contains it.
+// A policyFieldValue is one value in a policy, together with its field path and
+// the list that contains it.
 type policyFieldValue struct {
 	policy           *lintedPolicy
 	value            string
@@ -81,8 +81,8 @@ func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, va
 		x.policy, x.fieldPath, values...)
 }
 
-// consequence returns a message fragment that describes the effect if x never
-// matches.
+// describeNeverMatchEffect returns a message fragment that describes the effect
+// if x never matches.
 func (x policyFieldValue) describeNeverMatchEffect() string {
 	if x.negated {
 		return "so the exception has no effect"
@@ -151,7 +151,7 @@ func wildcardsToTemplate(v string) string {
 	return strings.Join(segments, "/")
 }
 
-// namePattern matches a Kubernetes name that may contain wildcards.
+// kubernetesNamePattern matches a Kubernetes name that may contain wildcards.
 var kubernetesNamePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
 func (l *linter) checkPrincipal(x policyFieldValue) {

@@ -9,21 +9,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A callerIndex holds the data needed to relate observed traffic to the input.
+// An observedTrafficIndex holds the Pod addresses, ServiceEntry hosts and
+// CronJobs from the manifests, which are needed to identify the clients and
+// destinations of observed traffic.
 type observedTrafficIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
 	cronJobs             []CronJob
 }
 
-// A CronJob is a caller that runs on a schedule.
+// A CronJob describes a Kubernetes CronJob, a client that sends requests only
+// on a schedule.
 type CronJob struct {
 	Namespace, Name, ServiceAccount string
 	// Schedule is in cron syntax, as written.
 	Schedule string
 }
 
-// addCaller records the addresses of a Pod or the schedule of a CronJob.
+// addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
 func (c *observedTrafficIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
@@ -85,7 +88,7 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	return s.Principal(waypoint.Namespace, account)
 }
 
-// PrincipalAt returns the identity of the Pod with the given address. It
+// PrincipalForIP returns the identity of the Pod with the given address. It
 // returns "" if the input has no such Pod, has several, or shows that it is not
 // in the mesh.
 func (s *Set) PrincipalForIP(address netip.Addr) string {

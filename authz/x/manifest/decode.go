@@ -17,7 +17,7 @@ type objectDecoder struct {
 	fieldCache structFieldCache
 }
 
-// errorAt records an error at the line of the field with the given path.
+// addErrorAt records an error at the line of the field with the given path.
 func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
 	p.errs = append(p.errs, &Error{
 		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path,
@@ -35,7 +35,8 @@ type ignoredField struct{}
 // message, or "" on success.
 type nodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
-// decode decodes n into the Go value that into points to, using json tags.
+// decode decodes the node n, which is at the given field path, and stores the
+// result in the Go value that the argument into points to. It uses json tags.
 // Fields that the type does not have are errors.
 func (p *objectDecoder) decode(path string, n *documentNode, into any) {
 	p.decodeValue(path, n, reflect.ValueOf(into).Elem())

@@ -2,7 +2,7 @@
 // evaluated offline.
 //
 //	set, err := manifest.Load([]string{"policies/"}, manifest.Options{})
-//	target, err := set.Target(manifest.TargetOptions{For: "Service/shop/cart"})
+//	target, err := set.ResolveTarget(manifest.TargetOptions{TargetName: "Service/shop/cart"})
 //	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 //
 // The API of this package may change in any release.
@@ -20,7 +20,7 @@
 // determine which proxies enforce them, the package also reads Namespaces,
 // Services, ServiceEntries, Gateways, Pods and pod controllers. MeshConfig is
 // read from the istio ConfigMap, from an IstioOperator, or from a standalone
-// document. Objects of other kinds are listed in [Set.Ignored].
+// document. Objects of other kinds are listed in [Set.IgnoredInputs].
 //
 // # Errors
 //

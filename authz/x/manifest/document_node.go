@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// A node is a parsed YAML or JSON value with its line number. Both formats are
-// parsed into nodes so that the rest of the package handles only one
-// representation.
+// A documentNode is a parsed YAML or JSON value with its line number. Both
+// formats are parsed into nodes so that the rest of the package handles only
+// one representation.
 type documentNode struct { // 80 bytes; large inputs have millions
 	line          int
 	kind          nodeKind
@@ -50,8 +50,8 @@ func (k nodeKind) String() string {
 	return [...]string{"null", "a string", "a number", "a boolean", "an object", "a list"}[k]
 }
 
-// get returns the value of the named member, or nil if n is not an object or
-// has no such member.
+// memberValue returns the value of the named member, or nil if n is not an
+// object or has no such member.
 func (n *documentNode) memberValue(name string) *documentNode {
 	if n == nil {
 		return nil
@@ -81,15 +81,15 @@ func (n *documentNode) stringField(name string) string {
 	return ""
 }
 
-// lineOf returns the line of the deepest element of path that exists in n. A
-// path has the form spec.rules[0].to or
+// lineOfPath returns the line of the deepest element of path that exists in n.
+// A path has the form spec.rules[0].to or
 // metadata.labels[app.kubernetes.io/name].
 func (n *documentNode) lineOfPath(path string) int {
 	line, _ := n.findLine(path)
 	return line
 }
 
-// findLine is like lineOf but also reports whether the whole path exists.
+// findLine is like lineOfPath but also reports whether the whole path exists.
 func (n *documentNode) findLine(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {
@@ -117,8 +117,8 @@ func (n *documentNode) findLine(path string) (line int, exists bool) {
 	return line, n != nil && path == ""
 }
 
-// valueAt returns the value at path, such as spec.rules[0], or nil if there is
-// none. The names in path must not contain dots or brackets.
+// valueAtPath returns the value at path, such as spec.rules[0], or nil if there
+// is none. The names in path must not contain dots or brackets.
 func (n *documentNode) valueAtPath(path string) *documentNode {
 	for _, step := range strings.FieldsFunc(path, func(c rune) bool { return c == '.' || c == '[' || c == ']' }) {
 		if n != nil {

@@ -22,8 +22,8 @@ import (
 // decision depends on them. Other conflicts are listed in Set.Conflicts and
 // cause an error only if the caller chooses the object as a target.
 
-// A Conflict describes an object that has several definitions in the input
-// which differ in a way that is relevant to authorization.
+// A DefinitionConflict describes an object that has several definitions in the
+// input which differ in a way that is relevant to authorization.
 type DefinitionConflict struct {
 	// Object identifies the object. A Namespace has its name in Object.Name. A
 	// Pod or pod controller has the kind Workload.
@@ -38,7 +38,7 @@ func (t DefinitionConflict) String() string {
 		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
 }
 
-// A definition records where an object was first defined.
+// An objectDefinition records where an object was first defined.
 type objectDefinition struct {
 	SourceLocation
 	index int // in the Set's list; policies and Gateways only
@@ -47,8 +47,8 @@ type objectDefinition struct {
 const msgPassOnlyAppliedManifests = "pass only the manifests that are applied together"
 
 // checkDuplicate reports whether an object with the same kind and name as o has
-// already been read. If so, it calls same with the index of that object and
-// records an error if same returns false.
+// already been read. If so, it calls isIdentical with the index of the earlier
+// object, and records an error if that function returns false.
 func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first int) bool) bool {
 	if o.firstDefinition == nil {
 		return false
@@ -202,8 +202,8 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// nextIndex returns the index that the next object of the given kind will have
-// in its list.
+// nextIndexForKind returns the index that the next object of the given kind
+// will have in its list.
 func (s *Set) nextIndexForKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":

@@ -16,13 +16,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// A Chain is a filter chain from an Envoy configuration, with its filters in
-// order.
+// A FilterChain is a filter chain from an Envoy configuration, with its filters
+// in order.
 type FilterChain struct {
-	// Listener and Name identify the chain. A chain without a name is named by
-	// its index, such as "#0".
+	// ListenerName and Name identify the chain. A chain without a name is named
+	// by its index, such as "#0".
 	ListenerName, Name string
-	// HTTP is true if the chain has an HTTP connection manager. Filters then
+	// IsHTTP is true if the chain has an HTTP connection manager. Filters then
 	// lists the network filters followed by the HTTP filters.
 	IsHTTP  bool
 	Filters []Filter
@@ -38,10 +38,10 @@ type FilterChain struct {
 
 // A Filter is a network or HTTP filter of a [Chain].
 type Filter struct {
-	// Name is the filter's name. Type is its type URL without the part up to
-	// the last slash, or "" if the filter has no configuration.
+	// Name is the filter's name. TypeName is its type URL without the part up
+	// to the last slash, or "" if the filter has no configuration.
 	Name, TypeName string
-	// For an RBAC filter, exactly one of HTTP and Network is set.
+	// For an RBAC filter, exactly one of HTTPRBAC and NetworkRBAC is set.
 	HTTPRBAC    *httpv3.RBAC
 	NetworkRBAC *networkv3.RBAC
 	Place       SourceLocation
@@ -124,8 +124,8 @@ func isEnvoyConfig(n *documentNode) bool {
 		isFilterChain(n) || isFilter(n)
 }
 
-// isChain reports whether n is a filter chain, such as the output of "waypoint
-// authz convert".
+// isFilterChain reports whether n is a filter chain, such as the output of
+// "waypoint authz convert".
 func isFilterChain(n *documentNode) bool {
 	return n.memberValue("kind") == nil && n.memberValue("filters") != nil
 }
@@ -187,7 +187,7 @@ func (n *documentNode) containsType(name string) bool {
 		slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
 }
 
-// An envoyReader collects the filter chains of one document.
+// An envoyConfigReader collects the filter chains of one document.
 type envoyConfigReader struct {
 	objectDecoder
 	documentPlace SourceLocation

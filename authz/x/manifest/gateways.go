@@ -21,7 +21,7 @@ const GatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 // templates. Istio's gateway chart sets it to "gateway".
 const annotationInjectTemplates = "inject.istio.io/templates"
 
-// classicGatewayNames lists the values of the "istio" label that Istio's
+// istioGatewayLabelValues lists the values of the "istio" label that Istio's
 // manifests and documentation use for gateways. With the prefix "istio-", they
 // are also the values of the "app" label.
 var istioGatewayLabelValues = []string{
@@ -83,8 +83,8 @@ func isGatewayName(name string) bool {
 		strings.Contains(name, "egressgateway")
 }
 
-// IsGatewayAccount reports whether account is named like the service account of
-// a gateway in Istio's own manifests.
+// IsGatewayServiceAccount reports whether account is named like the service
+// account of a gateway in Istio's own manifests.
 func IsGatewayServiceAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
 }

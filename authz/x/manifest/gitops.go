@@ -40,7 +40,8 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 }
 
 // followReferences adds all files and directories that the files found so far
-// refer to. The lists w.foundFiles and w.kustomizations grow while it runs.
+// refer to. The lists w.foundFiles and w.unbuiltKustomizationDirs grow while it
+// runs.
 func (w *inputFileWalker) followReferences(root string) {
 	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
 		if files < len(w.foundFiles) {
@@ -64,16 +65,16 @@ func (w *inputFileWalker) followReferences(root string) {
 	}
 }
 
-// resourcesOf returns the files, directories and URLs that the kustomization k
-// lists.
+// kustomizationResources returns the files, directories and URLs that the
+// kustomization k lists.
 func kustomizationResources(k *documentNode) []*documentNode {
 	return slices.Concat(k.memberValue("resources").elements(), k.memberValue("bases").elements(),
 		k.memberValue("components").elements())
 }
 
-// followFlux adds the directories that the Flux Kustomizations in text apply.
-// The text was read from file in the directory dir, which was reached from the
-// input path root.
+// followFluxKustomizations adds the directories that the Flux Kustomizations in
+// text apply. The text was read from file in the directory dir, which was
+// reached from the input path root.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
 	if !w.reader.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
@@ -198,9 +199,9 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	return namespaces
 }
 
-// recordUnlisted records a policy file that the kustomization in its directory
-// does not list. The file is still read, because it may be applied by other
-// means.
+// recordUnlistedPolicyFile records a policy file that the kustomization in its
+// directory does not list. The file is still read, because it may be applied by
+// other means.
 func (w *inputFileWalker) recordUnlistedPolicyFile(file string) {
 	if !w.reader.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
 		!hasPolicies(readFileWithinLimit(file)) {
@@ -239,9 +240,10 @@ func withMember(n *documentNode, name string, value *documentNode) *documentNode
 	return &out
 }
 
-// skipPatches records as skipped input the patches and replacements that modify
-// policies in the kustomization k, which was not built. For a Flux
-// Kustomization, dir is empty. It reports whether there are any such patches.
+// recordSkippedPatches records the patches and replacements of the
+// kustomization k that modify policies as skipped input, because k was not
+// built. It reports whether there are any such patches. For a Flux
+// Kustomization, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
 	if !w.reader.options.SkipUnreadableInput {
 		return false
@@ -270,10 +272,10 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	return found
 }
 
-// skipUnavailable records as skipped input the resources outside the repository
-// that the unbuilt kustomization k refers to. They are treated as possibly
-// containing policies if the caller named dir, or if k patches policies or sets
-// a namespace.
+// recordUnavailableResources records as skipped input the resources that the
+// unbuilt kustomization k refers to outside the repository. They are treated as
+// possibly containing policies if the caller named dir, or if k patches
+// policies or sets a namespace.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
 	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
 		return

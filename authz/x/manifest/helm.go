@@ -11,20 +11,21 @@ import (
 )
 
 var (
-	// controlLinePattern matches a line that consists only of a template action
-	// that prints nothing.
+	// helmControlLinePattern matches a line that consists only of a template
+	// action that prints nothing.
 	helmControlLinePattern = regexp.MustCompile(
 		`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
-	// outputLinePattern matches a line that consists only of a template action,
-	// which can print arbitrary YAML.
+	// helmOutputLinePattern matches a line that consists only of a template
+	// action, which can print arbitrary YAML.
 	helmOutputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
-	// valuesKeyPattern matches a use of .Values and captures the top-level key.
+	// helmValuesKeyPattern matches a use of .Values and captures the top-level
+	// key.
 	helmValuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
-// templateScopes determines which targets the policies in a template can apply
-// to, by parsing the template without its actions. It returns nil if parsing
-// fails.
+// templatePolicyScopes determines which targets the policies in a template can
+// apply to, by parsing the template without its actions. It returns nil if
+// parsing fails.
 func (r *manifestReader) templatePolicyScopes(text []byte) []skippedPolicyScope {
 	if yttTemplatePattern.Match(text) {
 		return nil
@@ -57,8 +58,9 @@ func (r *manifestReader) templatePolicyScopes(text []byte) []skippedPolicyScope 
 	return scopes
 }
 
-// chartInputs returns the helpers and values of a Helm chart that the given
-// template can use. It returns nil if file is not in a templates directory.
+// chartHelpersAndValues returns the helpers and values of a Helm chart that the
+// given template can use. It returns nil if file is not in a templates
+// directory.
 func chartHelpersAndValues(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {
@@ -91,7 +93,7 @@ func chartHelpersAndValues(file string, template []byte) []byte {
 	return inputs
 }
 
-// readMatching returns the contents of the files in dir whose names match
+// readMatchingFiles returns the contents of the files in dir whose names match
 // pattern. The entry for an unreadable file is nil.
 func readMatchingFiles(dir, pattern string) (texts [][]byte) {
 	entries, _ := os.ReadDir(dir) //nolint:errcheck // The walker reports unreadable directories.
@@ -132,7 +134,8 @@ func installsIstiod(chart string) bool {
 		strings.Contains(chart, "istio") && !nonIstiodChartPattern.MatchString(name)
 }
 
-// chartOf returns the chart of a Flux HelmRelease or an Argo CD Application.
+// chartNameOf returns the chart of a Flux HelmRelease or an Argo CD
+// Application.
 func chartNameOf(spec *documentNode) string {
 	source := spec.memberValue("source")
 	return cmp.Or(spec.memberValue("chart").memberValue("spec").stringField("chart"),

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A setIndex holds lookup tables for a Set, so that the cost of a lookup does
-// not grow with the size of the input. It is built on first use.
+// A manifestSetIndex holds lookup tables for a Set, so that the cost of a
+// lookup does not grow with the size of the input. It is built on first use.
 type manifestSetIndex struct {
 	once                 sync.Once
 	services             map[istio.Object]int
@@ -30,9 +30,9 @@ type manifestSetIndex struct {
 // A labelKey identifies a label name and value within a namespace.
 type labelKey struct{ namespace, name, value string }
 
-// shortestLabelList looks up each of labels in the table by and returns the
-// shortest resulting list. Every object that has all of the labels is in that
-// list.
+// smallestLabelMatchList looks up each of the given labels in indexesByLabel
+// and returns the shortest resulting list of object indexes. Every object that
+// has all of the labels is in that list.
 func smallestLabelMatchList(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
@@ -233,12 +233,13 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	return slices.Compact(indexes)
 }
 
-// A Scope is a point to which policies can be attached. It is either an object
-// named in targetRefs or the pods of a namespace, represented as a Workload
-// without a name and optionally restricted by a label.
+// An AttachmentScope is a point to which policies can be attached. It is either
+// an object named in targetRefs or the pods of a namespace. The pods are
+// represented as a Workload without a name, optionally restricted by a label.
 type AttachmentScope struct {
 	istio.Object
-	// Label is the selector's last label in sort order, such as app=cart.
+	// SelectorLabel is the selector's last label in sort order, such as
+	// app=cart.
 	SelectorLabel string
 }
 
@@ -248,8 +249,8 @@ func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
 	return s.index().policiesByScope[scope]
 }
 
-// Scopes returns the scopes that together contain all policies that may apply
-// to t.
+// AttachmentScopesFor returns the scopes that together contain all policies
+// that may apply to t.
 func (s *Set) AttachmentScopesFor(t *istio.Target) []AttachmentScope {
 	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {

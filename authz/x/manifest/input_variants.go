@@ -13,8 +13,9 @@ import (
 // loaded into a separate Set, together with all objects that do not conflict
 // with it.
 
-// A Variant is a subset of the input that has only one definition of each
-// object.
+// An InputVariant is a subset of the input manifests that has only one
+// definition of each object, such as one overlay or environment of a
+// repository.
 type InputVariant struct {
 	// Dir is the directory or file that identifies the variant. It is empty if
 	// the input has no conflicting definitions.
@@ -211,9 +212,9 @@ func divergingPrefixes(a, b string) (string, string) {
 	return join(x), join(y)
 }
 
-// load loads the variant identified by first, together with every directory
-// that is compatible with it. It also returns the list of directories that it
-// included.
+// load loads the input variant in the directory named by the argument first,
+// together with every directory that is compatible with it. It also returns the
+// list of directories that it included.
 func (v *variantLoader) load(paths []string, o Options, first string) (*Set, []string, error) {
 	for {
 		taken, left := []string{first}, map[string]bool{}

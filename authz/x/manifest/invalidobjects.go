@@ -24,10 +24,10 @@ type invalidObject struct {
 }
 
 // inRepository reports whether the current file was found in a directory whose
-// unreadable parts may be skipped. See [Options.Repository].
+// unreadable parts may be skipped. See [Options.SkipUnreadableInput].
 func (r *manifestReader) inRepository() bool { return r.fromDirectory && r.options.SkipUnreadableInput }
 
-// deferErrors moves r.errors[from:], the errors of the object n, to
+// deferObjectErrors moves r.errors[from:], the errors of the object n, to
 // r.invalidObjects if n may be omitted. The errors are reinstated if a policy
 // turns out to depend on the object.
 func (r *manifestReader) deferObjectErrors(from int, n *documentNode) {
@@ -104,9 +104,9 @@ func (r *manifestReader) resolveInvalidObjects() {
 	}
 }
 
-// resolveDeferredDumps reads the Envoy configurations found in a repository,
-// but only if the repository has no policies. Otherwise the configurations
-// would be evaluated instead of the policies.
+// readDeferredEnvoyConfigs reads the Envoy configurations found in a
+// repository, but only if the repository has no policies. Otherwise the
+// configurations would be evaluated instead of the policies.
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
 		if len(r.set.Policies) > 0 {

@@ -8,7 +8,7 @@ import (
 )
 
 // TestSkippingRequiresRepositoryOption verifies that Load skips input that
-// decisions may depend on only if the caller sets Options.Repository.
+// decisions may depend on only if the caller sets Options.SkipUnreadableInput.
 func TestSkippingRequiresRepositoryOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"

@@ -60,8 +60,8 @@ func (d *parsedDocument) kindAndName() string {
 	return d.stringField("kind") + "/" + d.memberValue("metadata").stringField("name")
 }
 
-// policiesIn returns the policies in the file at path. It returns nil if the
-// file cannot be read; the kustomize build reports that error.
+// policiesInFile returns the policies in the file at path. It returns nil if
+// the file cannot be read; the kustomize build reports that error.
 func policiesInFile(path string) []*parsedDocument {
 	if info, err := os.Stat(path); err != nil || info.Size() > maxInputBytes || !isManifest(path) {
 		return nil
@@ -103,7 +103,8 @@ func policyPatches(dir string) (merged []*parsedDocument, others []SourceLocatio
 	return merged, others
 }
 
-// A provenance records the sources from which a kustomization built one policy.
+// A kustomizeProvenance records the sources from which a kustomization built
+// one policy.
 type kustomizeProvenance struct {
 	builtPolicy    *documentNode
 	baseAndPatches []*parsedDocument // the base object, then its patches
@@ -145,9 +146,10 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 	}
 }
 
-// placeToEdit returns the location of field in the last layer that has its
-// built value. If no layer has that value, it returns the location of the patch
-// that most likely set it.
+// locationToEdit returns the location of field in the last source document,
+// base or patch, that has the same value for it as the built policy. If no
+// document has that value, it returns the location of the patch that most
+// likely set it.
 func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
 	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")

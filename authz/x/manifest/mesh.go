@@ -42,10 +42,11 @@ type meshState struct {
 	serviceAddresses        map[istio.Object]netip.Addr
 	classicGatewaySelectors []labels                         // pod labels of classic gateways
 	routes                  map[istio.Object][]*RewriteRoute // by destination Service
-	routeMatchesByParent    map[string]*[]routeMatch         // HTTPRoute matches by parents and hosts
-	invalidObjects          map[istio.Object]*Error          // see Set.InvalidObjects
-	trafficIndex            observedTrafficIndex
-	gatewayPodLabels        map[istio.Object]labels // labels that a Gateway's pods inherit
+	// HTTPRoute matches by parents and hosts.
+	routeMatchesByParent map[string]*[]routeMatch
+	invalidObjects       map[istio.Object]*Error // see Set.InvalidObjects
+	trafficIndex         observedTrafficIndex
+	gatewayPodLabels     map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // A portKey identifies a named container port of a workload or a numbered port
@@ -236,7 +237,7 @@ func ownerName(meta *objectMeta) string {
 	return owner.Name
 }
 
-// resolveMesh determines the waypoint of each Service and workload. It is
+// resolveWaypoints determines the waypoint of each Service and workload. It is
 // called after all namespaces have been read.
 func (r *manifestReader) resolveWaypoints() {
 	m := &r.set.Mesh

@@ -18,9 +18,10 @@ func isMeshConfig(n *documentNode) bool {
 	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
 }
 
-// isMostlyMeshConfig is a stricter form of isMeshConfig for files that were not
-// named explicitly. It requires a meshConfig key or a majority of MeshConfig
-// fields, because the values of other charts share some keys with MeshConfig.
+// hasMostlyMeshConfigFields is a stricter form of isMeshConfig for files that
+// were not named explicitly. It requires a meshConfig key or a majority of
+// MeshConfig fields, because the values of other charts share some keys with
+// MeshConfig.
 func hasMostlyMeshConfigFields(n *documentNode) bool {
 	count := 0
 	for _, m := range n.members {
@@ -158,8 +159,8 @@ func (s *Set) PathNormalization() string {
 	}
 }
 
-// ParseNormalization returns the normalization options for a MeshConfig path
-// normalization mode, such as MERGE_SLASHES.
+// ParsePathNormalization returns the normalization options for a MeshConfig
+// path normalization mode, such as MERGE_SLASHES.
 func ParsePathNormalization(mode string) (pathnorm.Options, error) {
 	switch mode {
 	case "NONE":

@@ -16,11 +16,11 @@ const (
 	MTLSDisable    = "DISABLE"
 )
 
-// MTLS is a mutual TLS mode together with the resource that sets it.
+// An MTLSSetting is a mutual TLS mode together with the resource that sets it.
 type MTLSSetting struct {
 	Mode string
-	// Origin names the PeerAuthentication that sets the mode. It is empty for
-	// the mesh's default.
+	// PeerAuthenticationName names the PeerAuthentication that sets the mode.
+	// It is empty for the mesh's default.
 	PeerAuthenticationName string
 }
 
@@ -114,7 +114,7 @@ const (
 	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
 )
 
-// savePodAnnotations saves the pod annotations before resolveMesh discards
+// savePodAnnotations saves the pod annotations before resolveWaypoints discards
 // them.
 func (r *manifestReader) savePodAnnotations() {
 	r.set.podAnnotations = map[istio.Object]labels{}
@@ -150,7 +150,7 @@ func (s *Set) ExcludedOutboundPorts(w *istio.Workload) string {
 	return s.podAnnotations[workloadObject(w.Namespace, w.Name)][annotationExcludeOutbound]
 }
 
-// ListsPort reports whether a comma-separated list contains the port.
+// PortListContains reports whether a comma-separated list contains the port.
 func PortListContains(list string, port uint16) bool {
 	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool {
 		return strings.TrimSpace(item) == strconv.Itoa(int(port))

@@ -24,8 +24,8 @@ func (s *Set) Targets() []istio.Object {
 	return append(out, s.referencedTargets()...)
 }
 
-// HasKind reports whether the input has an object of the given kind in
-// namespace. The kind must be Service, ServiceEntry or Gateway.
+// HasKindInNamespace reports whether the input has an object of the given kind
+// in namespace. The kind must be Service, ServiceEntry or Gateway.
 func (s *Set) HasKindInNamespace(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
@@ -46,10 +46,10 @@ func (s *Set) HasNamespace(name string) bool {
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
-// LacksNamespace reports whether the input has an object with the given kind
-// and name that does not specify a namespace. Such an object is assumed to be
-// in "default", but kubectl could apply it to any namespace. The kind
-// "Workload" with an empty name matches any workload.
+// HasObjectWithoutNamespace reports whether the input has an object with the
+// given kind and name that does not specify a namespace. Such an object is
+// assumed to be in "default", but kubectl could apply it to any namespace. The
+// kind "Workload" with an empty name matches any workload.
 func (s *Set) HasObjectWithoutNamespace(kind, name string) bool {
 	return s.objectsWithoutNamespace[kind+"/"+name]
 }
@@ -57,8 +57,8 @@ func (s *Set) HasObjectWithoutNamespace(kind, name string) bool {
 // HasAuthentication reports whether any RequestAuthentication applies to t.
 func (s *Set) HasAuthentication(t *Target) bool { return len(s.AuthenticationsFor(t)) > 0 }
 
-// SuggestName returns the element of known that name is probably a misspelling
-// of, or "" if no element is similar enough.
+// SuggestName returns the element of knownNames that the user probably meant to
+// write instead of name, or "" if no element is similar enough.
 func SuggestName(name string, knownNames []string) string {
 	best, distance := "", len(name)/3+1 // about one typo per three letters
 	for _, k := range knownNames {
@@ -73,8 +73,8 @@ func SuggestName(name string, knownNames []string) string {
 	return best
 }
 
-// ClosestName returns the element of known with the smallest edit distance to
-// name. It panics if known is empty.
+// ClosestName returns the element of knownNames with the smallest edit distance
+// to name. It panics if knownNames is empty.
 func ClosestName(name string, knownNames []string) string {
 	return slices.MinFunc(knownNames, func(a, b string) int {
 		return cmp.Compare(editDistance(name, a), editDistance(name, b))

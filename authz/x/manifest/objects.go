@@ -23,8 +23,8 @@ type kindHandler struct {
 	affectsEnforcement bool
 }
 
-// isRelevant reports whether o contributes to the Set. Of all ConfigMaps, only
-// istiod's does.
+// isRelevantToPolicies reports whether o contributes to the Set. Of all
+// ConfigMaps, only istiod's does.
 func (o *kubeObject) isRelevantToPolicies() bool {
 	return o.Kind != "ConfigMap" || isMeshConfigMap(o.Metadata.Name)
 }
@@ -77,7 +77,7 @@ func newKindHandlers() map[string]kindHandler {
 	}
 }
 
-// An object is a Kubernetes object that is being read.
+// A kubeObject is a Kubernetes object that is being read.
 type kubeObject struct {
 	objectEnvelope
 	objectDecoder

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A Cache holds parsed input for reuse between inputs that are mostly
+// A ParseCache holds parsed input for reuse between inputs that are mostly
 // identical, such as two revisions of a repository. Its contents are shared by
 // the resulting Sets and must not be modified.
 type ParseCache struct {
@@ -15,13 +15,13 @@ type ParseCache struct {
 	decodedSpecs map[*documentNode]proto.Message
 }
 
-// NewCache returns an empty Cache.
+// NewParseCache returns an empty ParseCache.
 func NewParseCache() *ParseCache {
 	return &ParseCache{files: map[string]parsedFile{}, decodedSpecs: map[*documentNode]proto.Message{}}
 }
 
 // parse parses s, or returns the cached result for a file with the same content
-// under any name. A nil Cache caches nothing.
+// under any name. A nil ParseCache caches nothing.
 func (c *ParseCache) parse(s SourceFile) parsedFile {
 	if c == nil {
 		return parseSource(s)
@@ -46,10 +46,11 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 	return out
 }
 
-// cachedSpec returns the message that was previously decoded from n. If there
-// is none, it calls decode to fill in into and returns that. Only messages that
-// decode successfully are cached. Their nodes are then emptied, because in a
-// large directory they would take up half of the cache.
+// cachedSpec returns the protobuf message that was previously decoded from the
+// node n. If there is none, it calls decode to fill in the message into, and
+// returns that message. Only messages that decode successfully are cached.
+// Their nodes are then emptied, because in a large directory they would take up
+// half of the cache.
 func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, into M, decode func(M) bool) M {
 	if c == nil || n == nil {
 		decode(into)

@@ -14,7 +14,7 @@ type sourceSpan struct {
 	itemNumber int
 }
 
-// A reparser parses an object's source again when a caller needs the line
+// A sourceReparser parses an object's source again when a caller needs the line
 // number of a field. Keeping the nodes of every policy in a large directory
 // would use more memory than everything else combined. The last document is
 // cached because the next lookup is usually in the same document.

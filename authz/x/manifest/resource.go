@@ -9,9 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A Resource is a Kubernetes object whose spec is not decoded yet. It gives the
-// demo, which needs more kinds than a [Set] has, the same parser, types and
-// error messages.
+// A Resource is a Kubernetes object whose spec is not decoded yet. The
+// "waypoint demo" command needs more kinds than a [Set] holds, and reads them
+// as Resources in order to share this package's parser, types and error
+// messages.
 type Resource struct {
 	SourceLocation
 	// APIVersion and Kind are both empty if the document is not a Kubernetes
@@ -87,7 +88,7 @@ func (r *Resource) Errorf(path, format string, args ...any) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) { p.addErrorAt(path, format, args...) })
 }
 
-// check calls decode and returns the problems that it records.
+// collectDecodeErrors calls decode and returns the problems that it records.
 func (r *Resource) collectDecodeErrors(decode func(*objectDecoder)) error {
 	p := objectDecoder{root: r.root}
 	decode(&p)
@@ -127,8 +128,8 @@ func (r *Resource) DecodeSpec(v any) error {
 	})
 }
 
-// DecodeMessage decodes the spec into a message of Istio's API, with the rules
-// that istiod uses.
+// DecodeProtoSpec decodes the spec into a message of Istio's API, with the
+// rules that istiod uses.
 func (r *Resource) DecodeProtoSpec(m proto.Message) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) { p.decodeProto("spec", r.root.memberValue("spec"), m, false) })
 }

@@ -165,8 +165,8 @@ func parseStringMatch(n *documentNode) stringMatch {
 	}
 }
 
-// compileAnchored compiles expression so that it must match a whole string, as
-// in Envoy. It returns nil if expression is empty or invalid.
+// compileAnchoredRegexp compiles expression so that it must match a whole
+// string, as in Envoy. It returns nil if expression is empty or invalid.
 func compileAnchoredRegexp(expression string) *regexp.Regexp {
 	if expression == "" {
 		return nil

@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A Route is a rule of a VirtualService or HTTPRoute that rewrites the path or
-// host of requests. The next proxy evaluates its policies against the rewritten
-// request. Other routing features do not affect authorization, so this package
-// neither reads nor validates them.
+// A RewriteRoute is a rule of a VirtualService or HTTPRoute that rewrites the
+// path or host of requests. The next proxy evaluates its policies against the
+// rewritten request. Other routing features do not affect authorization, so
+// this package neither reads nor validates them.
 type RewriteRoute struct {
 	Name string // such as "VirtualService shop/cart"
 	SourceLocation
@@ -43,11 +43,12 @@ type routeMatch struct {
 	// cannot be evaluated, such as the client's labels. Such a match may or may
 	// not apply, so it never hides another rule.
 	hasUnknownConditions bool
-	// rank orders the matches that apply to a request. The lowest rank wins.
+	// precedenceRank orders the matches that apply to a request. The lowest
+	// rank wins.
 	precedenceRank [6]int
 }
 
-// A namedMatch is a condition on a header or query parameter.
+// A headerOrParamMatch is a condition on a header or query parameter.
 type headerOrParamMatch struct {
 	name string
 	stringMatch
@@ -112,8 +113,8 @@ type pathRewrite struct {
 	segmentPrefix    bool // prefix replaces whole path segments
 }
 
-// apply rewrites path, which matched the condition by. The query string is
-// preserved.
+// apply returns path after the rewrite. The argument matchedCondition is the
+// route's path condition that path satisfied. The query string is preserved.
 func (p *pathRewrite) apply(path string, matchedCondition *stringMatch) string {
 	path, params, hasQuery := strings.Cut(path, "?")
 	matched := cmp.Or(matchedCondition.prefix, "/")
@@ -164,9 +165,9 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.precedenceRank[:], other.precedenceRank[:]) < 0
 }
 
-// InverseRequests returns requests that the route may rewrite to q, that is,
-// requests that a client could send for q to reach the destination. They are
-// guesses, which the caller must verify.
+// GuessPreRewriteRequests returns requests that the route may rewrite to q,
+// that is, requests that a client could send for q to reach the destination.
+// They are guesses, which the caller must verify.
 func (r *RewriteRoute) GuessPreRewriteRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
@@ -226,7 +227,8 @@ func matchesHost(pattern, name string) bool {
 		strings.HasSuffix(pattern, ".cluster.local") && name == short
 }
 
-// Routes returns the routes that rewrite requests to the Service to.
+// RewriteRoutesTo returns the routes that rewrite requests to the given
+// Service.
 func (s *Set) RewriteRoutesTo(service istio.Object) []*RewriteRoute {
 	return s.meshDetails.routes[service]
 }

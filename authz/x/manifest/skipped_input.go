@@ -30,8 +30,8 @@ const (
 )
 
 // A SkippedInput describes relevant input that could not be evaluated, such as
-// a policy in a Helm template. A caller that sets [Options.Repository] must
-// report it.
+// a policy in a Helm template. A caller that sets [Options.SkipUnreadableInput]
+// must report it.
 type SkippedInput struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
@@ -49,22 +49,22 @@ type SkippedInput struct {
 	// objects lists the Services, Gateways and Namespaces that the skipped
 	// input may define.
 	objects []istio.Object
-	// variables lists the names of the ${...} placeholders in the skipped
-	// input.
+	// placeholderNames lists the names of the ${...} placeholders in the
+	// skipped input.
 	placeholderNames []string
-	// overlay is the directory of the kustomization that the skipped input
-	// belongs to.
+	// kustomizationDir is the directory of the kustomization that the skipped
+	// input belongs to.
 	kustomizationDir string
 }
 
-// A skipScope holds the fields of a skipped policy that are literal values and
-// not placeholders. An empty field is unknown.
+// A skippedPolicyScope holds the fields of a skipped policy that are literal
+// values and not placeholders. An empty field is unknown.
 type skippedPolicyScope struct {
 	namespace, action string
 	services          []string
 }
 
-// Place returns the location of the skipped input.
+// Location returns the location of the skipped input.
 func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
 
 // OnlyDenies reports whether the skipped input can only add denials.
@@ -81,9 +81,9 @@ func (k *SkippedInput) OnlyAddsPolicies() bool {
 		!slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
 }
 
-// Affects reports whether the skipped input k can change a decision for target.
-// The optional waypoint is considered in addition to the waypoint that the
-// labels select.
+// SkippedInputAffects reports whether the skipped input k can change a decision
+// for target. The optional waypoint is considered in addition to the waypoint
+// that the labels select.
 func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
 		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
@@ -118,8 +118,8 @@ func literalOrEmpty(text string) string {
 	return text
 }
 
-// skipScopeOf extracts the literal namespace, action and target Services from
-// the policy n, which contains placeholders.
+// skippedPolicyScopeOf extracts the literal namespace, action and target
+// Services from the policy n, which contains placeholders.
 func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
 	scope := skippedPolicyScope{
 		namespace: literalOrEmpty(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
@@ -152,8 +152,8 @@ var (
 	// securityKindPattern matches the kinds of security.istio.io in unparsed
 	// text.
 	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
-	// topologyPattern matches the settings that select which proxies enforce
-	// policies.
+	// meshTopologyPattern matches the settings that select which proxies
+	// enforce policies.
 	meshTopologyPattern = regexp.MustCompile(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
 	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
@@ -186,7 +186,8 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	case hasPolicies(text):
 		k.Impact, k.scopes = ImpactPolicy, r.templatePolicyScopes(text)
 		if k.scopes == nil && !bytes.Contains(text, []byte("overlay/")) && !bytes.Contains(text, []byte("PeerAuth")) {
-			k.scopes = []skippedPolicyScope{{action: "ALLOW"}} // It adds policies, but modifies none.
+			// It adds policies, but modifies none.
+			k.scopes = []skippedPolicyScope{{action: "ALLOW"}}
 		}
 	case meshTopologyPattern.Match(text):
 		k.Impact, k.objects = ImpactTopology, mentionedObjects(text)
@@ -227,16 +228,17 @@ func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
 	}, o.node.toJSON())
 }
 
-// recordVariables remembers values that Flux may substitute for placeholders.
+// recordPlaceholderValues remembers values that Flux may substitute for
+// placeholders.
 func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
 	for name, value := range stringMap(values) {
 		r.placeholderValues[name] = append(r.placeholderValues[name], value)
 	}
 }
 
-// finishSkipped sorts the skipped input so that the most significant is first.
-// It also adds the values of variables to the digests, so that a changed value
-// counts as a change to the policies that use it.
+// finalizeSkippedInputs sorts the skipped input so that the most significant is
+// first. It also adds the values of variables to the digests, so that a changed
+// value counts as a change to the policies that use it.
 func (r *manifestReader) finalizeSkippedInputs() {
 	slices.SortStableFunc(r.set.SkippedInputs, func(a, b SkippedInput) int { return cmp.Compare(b.Impact, a.Impact) })
 	for i := range r.set.SkippedInputs {

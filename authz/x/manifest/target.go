@@ -17,12 +17,12 @@ import (
 // TargetOptions selects the waypoint and the filter chain for which requests
 // are evaluated.
 type TargetOptions struct {
-	// For names the target as Service/<namespace>/<name>. The kind can also be
-	// ServiceEntry or Gateway. If For is empty, the input must have only one
-	// possible target.
+	// TargetName names the target as Service/<namespace>/<name>. The kind can
+	// also be ServiceEntry or Gateway. If TargetName is empty, the input must
+	// have only one possible target.
 	TargetName string
-	// Namespace is used if For does not include a namespace. The default is
-	// "default".
+	// Namespace is used if TargetName does not include a namespace. The default
+	// is "default".
 	Namespace string
 	// Waypoint is the <namespace>/<name> of the Gateway that serves the target.
 	// If it is empty, the waypoint is derived from the input.
@@ -49,10 +49,10 @@ type Target struct {
 const gatewayGroup = "gateway.networking.k8s.io"
 
 // ObjectName formats o as <kind>/<namespace>/<name>, the form used in
-// TargetOptions.For.
+// TargetOptions.TargetName.
 func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/" + o.Name }
 
-// Target resolves the target that c selects, including its waypoint and
+// ResolveTarget resolves the target that c selects, including its waypoint and
 // extension providers. If the selection is ambiguous, the error lists the
 // options.
 func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
@@ -80,9 +80,9 @@ func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
 	return t, nil
 }
 
-// ChooseTarget returns the object that c.For names or, if c.For is empty, the
-// only possible target in the input. If the selection is ambiguous, the error
-// lists the options.
+// ChooseTarget returns the object that c.TargetName names or, if that field is
+// empty, the only possible target in the input. If the selection is ambiguous,
+// the error lists the options.
 func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	if name := c.TargetName; name != "" {
 		o, err := ParseObjectIn(name, c.Namespace)
@@ -105,7 +105,7 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 }
 
 // AmbiguousTargetError returns an error that prompts the user to choose one of
-// the targets in all.
+// the given targets.
 func AmbiguousTargetError(all []istio.Object) error {
 	const listed = 30 // about one screen
 	var names []string
@@ -289,7 +289,7 @@ func (s *Set) CandidateTargets() []istio.Object {
 // referencedTargets returns the objects that policies list in targetRefs.
 func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
 
-// IsReferenced reports whether any policy lists o in its targetRefs.
+// IsInTargetRefs reports whether any policy lists o in its targetRefs.
 func (s *Set) IsInTargetRefs(o istio.Object) bool {
 	return s.index().policiesByScope[AttachmentScope{Object: o}] != nil
 }
@@ -339,8 +339,8 @@ func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
 	return out
 }
 
-// haveSamePolicies reports whether the same policies apply to every object in
-// all, so that any of them can be chosen as the target.
+// haveSamePolicies reports whether the same policies apply to each of the given
+// objects, so that any of them can be chosen as the target.
 func (s *Set) haveSamePolicies(all []istio.Object) bool {
 	first := s.applicablePolicyIndexes(all[0])
 	return !slices.ContainsFunc(all, func(o istio.Object) bool {
@@ -382,13 +382,13 @@ func (s *Set) Ports(o istio.Object) []istio.Port {
 	return nil
 }
 
-// Address returns the address that clients of o dial: the clusterIP of a
+// ServiceAddress returns the address that clients of o dial: the clusterIP of a
 // Service or the first address of a ServiceEntry. The result is invalid if the
 // input has no address.
 func (s *Set) ServiceAddress(o istio.Object) netip.Addr { return s.meshDetails.serviceAddresses[o] }
 
-// OnlyPort returns the port number of the Service o if it has exactly one port,
-// and 0 otherwise.
+// SingleServicePort returns the port number of the Service o if it has exactly
+// one port, and 0 otherwise.
 func (s *Set) SingleServicePort(o istio.Object) uint16 {
 	if svc := s.findService(o); svc != nil && len(svc.Ports) == 1 {
 		return svc.Ports[0].Number
@@ -403,9 +403,9 @@ func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
 	return nil
 }
 
-// waypointOf returns the waypoint that serves t, unless chosen overrides it. If
-// the input does not show the waypoint but has only one candidate, it returns
-// that candidate and adds a note to t.
+// waypointOf returns the waypoint that serves t, unless the argument chosen
+// names another one. If the input does not show the waypoint but has only one
+// candidate, it returns that candidate and adds a note to t.
 func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	if chosen != "" {
 		namespace, name, ok := strings.Cut(chosen, "/")
@@ -477,9 +477,9 @@ func (s *Set) findWaypoints() []istio.Object {
 	return all
 }
 
-// SetProviders sets the extension providers of t from MeshConfig. If the input
-// has no MeshConfig, it assumes that the providers used by t's policies exist
-// and returns a note about that assumption.
+// SetExtensionProviders sets the extension providers of t from MeshConfig. If
+// the input has no MeshConfig, it assumes that the providers used by t's
+// policies exist and returns a note about that assumption.
 func (s *Set) SetExtensionProviders(t *Target) (notes []string) {
 	if s.MeshConfig != nil {
 		t.Target.Providers = s.MeshConfig.GetExtensionProviders()

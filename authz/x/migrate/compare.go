@@ -16,11 +16,11 @@ type migrationState struct {
 	appliedFileCount    int  // number of Plan.Files applied
 	servicesUseWaypoint bool // the Services use the waypoint
 	podsRestarted       bool // the pods no longer have sidecars
-	oldResourcesDeleted bool // Plan.Replaced has been deleted
+	oldResourcesDeleted bool // Plan.ReplacedResources has been deleted
 }
 
-// meshAt returns the mesh as it is in state s. It parses the generated files,
-// so the comparison covers exactly the manifests that the user applies.
+// meshInState returns the mesh as it is in state s. It parses the generated
+// files, so the comparison covers exactly the manifests that the user applies.
 func (p *Plan) meshInState(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
 	for _, f := range p.Files[:s.appliedFileCount] {
@@ -72,7 +72,7 @@ func (p *Plan) meshInState(s migrationState) (*manifest.Set, error) {
 	return set, nil
 }
 
-// A Difference lists the decisions that the migration changes for one
+// A DecisionDifference lists the decisions that the migration changes for one
 // destination.
 type DecisionDifference struct {
 	// Target is a Service, a Gateway, or a workload whose pods are called
@@ -84,9 +84,9 @@ type DecisionDifference struct {
 	Truncated bool `json:"truncated,omitempty"`
 }
 
-// Compare returns the decisions that differ between the mesh with sidecars and
-// the fully migrated mesh. It omits the waypoint's own newly allowed access to
-// the pods.
+// CompareDecisions returns the decisions that differ between the mesh with
+// sidecars and the fully migrated mesh. It omits the waypoint's own newly
+// allowed access to the pods.
 func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 	after, err := p.meshInState(migrationState{
 		appliedFileCount: len(p.Files), servicesUseWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,

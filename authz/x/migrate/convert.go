@@ -15,7 +15,7 @@ import (
 // maxTargetRefs is the limit that Istio's CRDs put on targetRefs.
 const maxTargetRefs = 16
 
-// convert adds to the plan the resources that replace s.
+// convertResource adds to the plan the resources that replace s.
 func (p *planner) convertResource(s sidecarPolicyResource) {
 	var covered []*migratedService
 	for _, svc := range p.services {
@@ -36,9 +36,9 @@ func (p *planner) convertResource(s sidecarPolicyResource) {
 	}
 }
 
-// recordUnenforced records a limitation for each case in which s is not
-// enforced in the same way after the migration. The parameter covered lists the
-// Services whose waypoint will enforce s.
+// recordUnenforced records a limitation in the plan for each case in which the
+// resource s is not enforced in the same way after the migration. The argument
+// covered lists the Services whose waypoint will enforce s.
 func (p *planner) recordUnenforced(s sidecarPolicyResource, covered []*migratedService) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
 		return svc.selectorCoverage(s.selector) != noPods
@@ -83,7 +83,8 @@ func (p *planner) recordUnenforced(s sidecarPolicyResource, covered []*migratedS
 	}
 }
 
-// newName returns an unused name for a resource that is derived from s.
+// unusedResourceName returns an unused name for a resource that is derived from
+// s.
 func (p *planner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
 	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
 	name := base

@@ -40,7 +40,7 @@ type Plan struct {
 	Services []string
 	// Files are the manifests to apply, in order. Empty files are omitted.
 	Files []File
-	// Replaced lists the resources that are deleted at the end.
+	// ReplacedResources lists the resources that are deleted at the end.
 	ReplacedResources []istio.Object
 	// Limitations describes the parts of the policies that could not be
 	// converted exactly.
@@ -66,13 +66,14 @@ const (
 	// ZtunnelFile contains the L4 policies that sidecars can enforce without
 	// changing any decision, other than admitting the waypoint.
 	ZtunnelFile
-	// StrictFile contains the L4 policies that deny direct connections because
-	// ztunnel cannot evaluate the HTTP conditions of a DENY or CUSTOM policy.
+	// DenyDirectAccessFile contains the L4 policies that deny direct
+	// connections because ztunnel cannot evaluate the HTTP conditions of a DENY
+	// or CUSTOM policy.
 	DenyDirectAccessFile
 )
 
-// A service is a Service in the migrated namespace, together with the workloads
-// that it selects.
+// A migratedService is a Service in the migrated namespace, together with the
+// workloads that it selects.
 type migratedService struct {
 	*istio.Service
 	workloads []*istio.Workload
@@ -83,8 +84,8 @@ type migratedService struct {
 	usesWaypoint bool
 }
 
-// A sourceResource is an AuthorizationPolicy or RequestAuthentication that the
-// namespace's sidecars enforce and that must be converted.
+// A sidecarPolicyResource is an AuthorizationPolicy or RequestAuthentication
+// that the namespace's sidecars enforce and that must be converted.
 type sidecarPolicyResource struct {
 	istio.Object
 	selector       *typev1beta1.WorkloadSelector
@@ -256,10 +257,10 @@ func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelecto
 	return somePods // The pods may have further labels.
 }
 
-// bindServices decides which Services will use the waypoint. A waypoint policy
-// applies to a whole Service. A Service whose pods have different policies
-// therefore does not get a waypoint, because merging the policies could allow
-// more than before.
+// assignServicesToWaypoint decides which Services will use the waypoint. A
+// waypoint policy applies to a whole Service. A Service whose pods have
+// different policies therefore does not get a waypoint, because merging the
+// policies could allow more than before.
 func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 	for i := range p.originalMesh.Mesh.Services {
 		s := &migratedService{Service: &p.originalMesh.Mesh.Services[i]}
@@ -286,8 +287,8 @@ func (p *planner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 	}
 }
 
-// waypointBlocker returns the reason why s cannot use the waypoint, or "" if it
-// can.
+// waypointIneligibleReason returns the reason why s cannot use the waypoint, or
+// "" if it can.
 func (p *planner) waypointIneligibleReason(s *migratedService, sources []sidecarPolicyResource) string {
 	switch {
 	case s.Kind != "Service":

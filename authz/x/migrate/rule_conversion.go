@@ -54,8 +54,8 @@ func widenToL4(r *securityv1beta1.Rule) {
 	dropMatchAllLists(r)
 }
 
-// dropMatchAll removes from r a "from" or "to" list that has an empty entry.
-// Such a list is meant to match everything, but Istio rejects it.
+// dropMatchAllLists removes from r a "from" or "to" list that has an empty
+// entry. Such a list is meant to match everything, but Istio rejects it.
 func dropMatchAllLists(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
@@ -76,11 +76,12 @@ func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 	})
 }
 
-// A portMap maps each pod port to the Service ports that route to it.
+// A servicePortsByPodPort maps each pod port to the Service ports that route to
+// it.
 type servicePortsByPodPort map[uint64][]string
 
-// portMapOf returns the port map of s. It returns nil if a target port is
-// unknown or differs between workloads.
+// portMappingOf returns the mapping from pod ports to the ports of the Service
+// s. It returns nil if a target port is unknown or differs between workloads.
 func (p *planner) portMappingOf(s *migratedService) servicePortsByPodPort {
 	ports := servicePortsByPodPort{}
 	for _, port := range s.Ports {
@@ -95,8 +96,9 @@ func (p *planner) portMappingOf(s *migratedService) servicePortsByPodPort {
 	return ports
 }
 
-// translate replaces the pod ports of r with Service ports. It returns false if
-// the rule can no longer match, because the Service does not expose its ports.
+// translateRulePorts replaces the pod ports of r with Service ports. It returns
+// false if the rule can no longer match, because the Service does not expose
+// its ports.
 func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool {
 	canMatch, hadTo := true, len(r.To) > 0
 	r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
@@ -115,7 +117,7 @@ func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool 
 	return canMatch
 }
 
-// translateLists translates a list of ports and its negated counterpart in
+// translatePortLists translates a list of ports and its negated counterpart in
 // place. It returns false if the positive list becomes empty as a result.
 func (m servicePortsByPodPort) translatePortLists(ports, notPorts *[]string) bool {
 	hadPorts := len(*ports) > 0

@@ -60,10 +60,10 @@ func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
 }
 
 // ComparisonKey returns a key that is equal for all targets whose comparison
-// has the same result. The result same is true if no decision can differ
-// between the sides: the same proxies enforce the same policies, and none of
-// those policies has changed. The function changed reports whether the policy
-// with the given namespace/name differs between the sides.
+// has the same result. The second result is true if no decision can differ
+// between the two sides, because the same proxies enforce the same policies and
+// none of those policies has changed. The callback changed reports whether the
+// policy with the given namespace/name differs between the sides.
 func ComparisonKey(before, after ComparisonSide, changed func(policy string) bool) (key string, same bool, err error) {
 	was, err := newSideEvaluator(before)
 	if err != nil {
@@ -79,8 +79,8 @@ func ComparisonKey(before, after ComparisonSide, changed func(policy string) boo
 	return a + "\n" + b, same, nil
 }
 
-// key returns a string that is equal for targets and sides that make the same
-// decisions, provided that their policies are unchanged.
+// decisionEquivalenceKey returns a string that is equal for targets and sides
+// that make the same decisions, provided that their policies are unchanged.
 func (j *sideEvaluator) decisionEquivalenceKey() string { return j.planKey(j.pathPlan) + j.routesKey() }
 
 // routesKey returns a string that is equal for sides whose routes rewrite
@@ -136,9 +136,9 @@ func (j *sideEvaluator) clientPathKey(client string) string {
 	return j.planKey(plan)
 }
 
-// witnessTarget returns the target for which witness requests are generated.
-// Witnesses describe requests as the client sends them, regardless of which
-// proxies enforce the policies.
+// requestGenerationTarget returns the target for which test requests are
+// generated. The generated requests are described as the client sends them,
+// regardless of which proxies enforce the policies.
 func (j *sideEvaluator) requestGenerationTarget() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
@@ -150,8 +150,9 @@ func (j *sideEvaluator) requestGenerationTarget() istio.Target {
 	return t
 }
 
-// withPolicyFrom returns a copy of j in which the policy that e names is
-// replaced by its version in other, or is removed if other does not have it.
+// withPolicyFrom returns a copy of j in which the policy that the edit e names
+// is replaced by its version in the set other. If that set does not have the
+// policy, the copy omits it.
 func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,

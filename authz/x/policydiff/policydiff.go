@@ -3,9 +3,9 @@
 // sets, and groups the requests whose decision changes by the policies that
 // decide them.
 //
-//	target := proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}}
-//	before := policydiff.Side{Set: oldSet, Options: target}
-//	after := policydiff.Side{Set: newSet, Options: target}
+//	target := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
+//	before := policydiff.ComparisonSide{Set: oldSet, Options: target}
+//	after := policydiff.ComparisonSide{Set: newSet, Options: target}
 //	report, err := policydiff.Compare(before, after, policydiff.Options{})
 //	for _, c := range report.Changes {
 //		fmt.Println(c)
@@ -33,8 +33,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// A Side is one of the two policy sets to compare, together with the target to
-// compare them for. Both sides must have the same target.
+// A ComparisonSide is one of the two policy sets to compare, together with the
+// target to compare them for. Both sides must have the same target.
 type ComparisonSide struct {
 	Set         *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
@@ -43,16 +43,17 @@ type ComparisonSide struct {
 
 // Options configures [Compare].
 type Options struct {
-	// Defaults provides the request attributes that no policy constrains. See
-	// witness.Options.
+	// DefaultRequest provides the request attributes that no policy constrains.
+	// See witness.Options.
 	DefaultRequest query.Query
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// possible.
 	Ports []uint16
-	// Clients lists additional client identities to try because their requests
-	// may pass through different proxies. See proxypath.ClientsWithOtherPaths.
+	// ExtraClients lists additional client identities to try because their
+	// requests may pass through different proxies. See
+	// proxypath.ClientsWithDistinctPaths.
 	ExtraClients []string
-	// Limit is the maximum number of requests to generate. Zero means
+	// MaxRequests is the maximum number of requests to generate. Zero means
 	// witness.DefaultLimit.
 	MaxRequests int
 }
@@ -66,14 +67,16 @@ type Report struct {
 	Coverage witness.Coverage `json:"coverage"`
 }
 
-// A Change is a group of requests that all have the same decision and deciding
-// policy before, and the same different decision and deciding policy after.
+// A DecisionChange is a group of requests that all have the same decision and
+// deciding policy before, and the same different decision and deciding policy
+// after.
 type DecisionChange struct {
 	Before Decision `json:"before"`
 	After  Decision `json:"after"`
-	// Witness is the simplest request in the group.
+	// ExampleRequest is the simplest request in the group.
 	ExampleRequest query.Query `json:"-"`
-	// Flags are the "waypoint authz check" arguments that reproduce Witness.
+	// ReproductionFlags are the "waypoint authz check" arguments that reproduce
+	// ExampleRequest.
 	ReproductionFlags []string `json:"flags"`
 	// RequestCount is the number of generated requests in the group.
 	RequestCount int `json:"requests"`
@@ -219,7 +222,7 @@ func Compare(before, after ComparisonSide, o Options) (*Report, error) {
 }
 
 // preRewriteRequests returns client requests that routes would rewrite to the
-// requests in all. They are needed because the constants in policies describe a
+// given requests. They are needed because the constants in policies describe a
 // request as the proxy sees it, not as the client sends it.
 func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Query {
 	var out []query.Query
@@ -255,9 +258,9 @@ const maxSamplesPerChange = 50
 // generated first, so they are kept.
 const maxRequestsPerClient = 5000
 
-// markEffect sets e.HasEffect if, on either side, replacing the edited policy
-// with the other side's version alters the decision for a sample request of
-// some change.
+// markEffectiveEdit sets e.HasEffect if, on either side, replacing the edited
+// policy with the other side's version alters the decision for a sample request
+// of some change.
 func (r *Report) markEffectiveEdit(e *PolicyEdit, was, is *sideEvaluator) error {
 	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withPolicyFrom(e, side[1].Set)
@@ -281,9 +284,9 @@ func (v Decision) permissiveness() int {
 	return map[string]int{Denied: 0, Depends: 1, Delegated: 2, Allowed: 3}[v.Result]
 }
 
-// diffPolicies matches policies by name and returns the edits between before
-// and after. It also returns all policies of both sides, with those that differ
-// first.
+// diffPolicies matches the old and new policies by name and returns the edits
+// between them. It also returns all policies of both sides, starting with those
+// that differ.
 func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio.Policy) {
 	var same []istio.Policy
 	byName := func(list []istio.Policy) map[[2]string]*istio.Policy {

@@ -13,8 +13,8 @@ import (
 // request that matches it and reaches its action. For example, a request that a
 // DENY policy denies never reaches an ALLOW policy.
 type Coverage struct {
-	// Alternatives is the number of alternatives in the policies that target a
-	// Service or Gateway, or that select the pods of some case.
+	// AlternativeCount is the number of alternatives in the policies that
+	// target a Service or Gateway, or that select the pods of some case.
 	AlternativeCount int `json:"alternatives"`
 	HitCount         int `json:"hit"`
 	// Missed lists the alternatives that no case hits.
@@ -82,7 +82,7 @@ func actionOrder(action string) int {
 	return map[string]int{"CUSTOM": 0, "AUDIT": 1, "DENY": 2, "ALLOW": 3}[action]
 }
 
-// record marks the alternative as hit if the request r, whose result was v,
+// recordHit marks the alternative as hit if the request r, whose result was v,
 // matches it and reaches its action.
 func (a *coverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
 	if *a.hit || !a.matcher.Match(r) {
@@ -167,8 +167,8 @@ func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
-// alternativeField returns the path of the most specific field that
-// distinguishes a from the other alternatives of its policy.
+// alternativeFieldPath returns the path of the most specific field that
+// distinguishes the alternative a from the other alternatives of its policy.
 func alternativeFieldPath(a *dnf.RuleAlternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {

@@ -120,8 +120,8 @@ type testTableParser struct {
 	mergeKeyCount int
 }
 
-// A tableEntry is a client or an operation of a case, together with the name
-// that it has in reports.
+// A clientOrOperation is a client or an operation of a case, together with the
+// name that it has in reports.
 type clientOrOperation struct {
 	name   string
 	fields requestFieldSetters
@@ -290,8 +290,9 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 	return v, ok
 }
 
-// parseEntries parses n, which is a single entry or a list of entries, using
-// read. If n is nil, it returns one entry without fields.
+// parseEntries parses the "from" or "to" value n of a test case, which is a
+// single entry or a list. It calls the function read for each entry. If n is
+// nil, it returns one entry without fields.
 func (p *testTableParser) parseEntries(
 	n *yaml.Node, at string, read func(*yaml.Node, string) clientOrOperation,
 ) []clientOrOperation {
@@ -319,7 +320,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// parseClient parses an entry of from.
+// parseClient parses one client in the "from" list of a test case.
 func (p *testTableParser) parseClient(n *yaml.Node, at string) clientOrOperation {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
@@ -350,7 +351,7 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFiel
 	return f
 }
 
-// parseOperation parses an entry of to.
+// parseOperation parses one operation in the "to" list of a test case.
 func (p *testTableParser) parseOperation(n *yaml.Node, at string) clientOrOperation {
 	var f requestFieldSetters
 	if n.Kind != yaml.ScalarNode {
@@ -372,8 +373,8 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) clientOrOperat
 	return clientOrOperation{n.Value, f}
 }
 
-// fieldSetters holds the functions that apply the request fields of an object
-// to a Case, in order.
+// requestFieldSetters holds the functions that apply the request fields of an
+// object to a Case, in order.
 type requestFieldSetters struct{ setters []func(*Case) }
 
 func (f *requestFieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }

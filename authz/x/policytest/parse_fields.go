@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// entryFields lists the fields allowed in an entry of from or to. requestFields
-// lists those allowed in a case and in defaults.
+// fromAndToFields lists the fields allowed in an entry of from or to.
+// requestFields lists those allowed in a case and in defaults.
 var (
 	fromAndToFields = []string{
 		"source", "sourceIp", "remoteIp", "jwt", "method", "path", "host", "scheme", "headers", "port", "destinationIp",
@@ -101,8 +101,9 @@ func (p *testTableParser) parseHeaders(n *yaml.Node, at string) []query.Header {
 	return out
 }
 
-// mergeHeaders returns old followed by more. Headers in more replace the
-// headers of the same name in old.
+// mergeHeaders appends the headers in the second argument to those in the
+// first. A header in the second argument replaces the headers of the same name
+// in the first.
 func mergeHeaders(old, more []query.Header) []query.Header {
 	out := slices.DeleteFunc(slices.Clone(old), func(h query.Header) bool {
 		return slices.ContainsFunc(more, func(m query.Header) bool { return strings.EqualFold(h.Name, m.Name) })
@@ -147,13 +148,13 @@ func (p *testTableParser) listItems(n *yaml.Node) []*yaml.Node {
 	return n.Content
 }
 
-// maxMerges limits the number of YAML merge keys that are expanded in one
-// table, because merges can be recursive.
+// maxYAMLMergeKeys limits the number of YAML merge keys that are expanded in
+// one table, because merges can be recursive.
 const maxYAMLMergeKeys = 10_000
 
-// forEachMember calls each for every member of the object n. Members from a
-// merge key (<<) are included unless the object defines them itself. It returns
-// false if n is not an object or the merge limit is exceeded.
+// forEachMember calls visit for every member of the YAML object n. Members from
+// a merge key (<<) are included unless the object defines them itself. It
+// returns false if n is not an object or the merge limit is exceeded.
 func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key string, v *yaml.Node)) bool {
 	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
@@ -195,7 +196,7 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 }
 
 // forEachKnownMember is like forEachMember but reports an error for any key
-// that is not in known.
+// that is not in knownKeys.
 func (p *testTableParser) forEachKnownMember(
 	n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node),
 ) bool {

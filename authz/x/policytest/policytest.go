@@ -37,7 +37,7 @@ type Case struct {
 	Name string
 	File string
 	Line int
-	// For is the target, such as Service/shop/cart. If it is empty,
+	// TargetName is the target, such as Service/shop/cart. If it is empty,
 	// [Environment.TargetOptions] selects the target.
 	TargetName string
 	Query      query.Query

@@ -21,14 +21,14 @@ type Result struct {
 	Coverage     Coverage
 }
 
-// An Outcome is the result of one test case.
+// A CaseOutcome is the result of one test case.
 type CaseOutcome struct {
 	Case Case
 	// Err is non-nil if the request could not be evaluated, in which case the
 	// test case has failed.
 	Err error
-	// Got is the actual decision, and DecidedBy describes the policy that made
-	// it.
+	// ActualDecision is the actual decision, and DecidedBy describes the policy
+	// that made it.
 	ActualDecision Decision
 	DecidedBy      string
 	// Reasons explains a failure by the rules that matched or should have
@@ -148,8 +148,8 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 	return nil
 }
 
-// describeDecider describes how d was reached. If a policy decided, the result
-// has the format of [Expectation.DecidedBy].
+// describeDecisionSource describes how d was reached. If a policy decided, the
+// result has the format of [Expectation.DecidedBy].
 func describeDecisionSource(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():

@@ -12,8 +12,8 @@ import (
 
 // A clientProfile describes how a client's requests enter the mesh.
 type clientProfile struct {
-	// bypassReason explains why the client's requests bypass waypoints. It is
-	// empty if they do not.
+	// waypointBypassReason explains why the client's requests bypass waypoints.
+	// It is empty if they do not.
 	waypointBypassReason string
 	// outsideMesh is true if the client's pods are not in the mesh, so that
 	// their connections have no identity.
@@ -98,7 +98,7 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	return clientProfile{}
 }
 
-// ClientsWithOtherPaths returns identities from the input whose requests may
+// ClientsWithDistinctPaths returns identities from the input whose requests may
 // take a different path than those of an unknown client. The result includes
 // the gateways, one client with a sidecar, and one client outside the mesh.
 func ClientsWithDistinctPaths(set *manifest.Set) []string {

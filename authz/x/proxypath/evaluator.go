@@ -91,11 +91,11 @@ type Decision string
 const (
 	Allow Decision = "ALLOW"
 	Deny  Decision = "DENY"
-	// Delegate means that the request passes if an extension provider (action
-	// CUSTOM) allows it.
+	// DelegateToProvider means that the request passes if an extension provider
+	// (action CUSTOM) allows it.
 	DelegateToProvider Decision = "ASK"
-	// Depends means that the outcome depends on facts that the input does not
-	// show, or on which pod receives the request.
+	// DependsOnPath means that the outcome depends on facts that the input does
+	// not show, or on which pod receives the request.
 	DependsOnPath Decision = "DEPENDS"
 )
 
@@ -271,10 +271,10 @@ func (s *ProxyResult) Decision() Decision {
 	return Allow
 }
 
-// Decision returns the decision that all paths agree on, or [Depends] if they
-// differ. It also returns the deciding proxy of the first path that has any
-// policy. The proxy is nil if no proxy enforces anything or if the decision is
-// Depends.
+// Decision returns the decision that all paths agree on, or [DependsOnPath] if
+// they differ. It also returns the deciding proxy of the first path that has
+// any policy. The proxy is nil if no proxy enforces anything or if the decision
+// is Depends.
 func (a *Result) Decision() (Decision, *ProxyResult) {
 	out, by := Decision(""), (*ProxyResult)(nil)
 	for _, results := range a.ProxyResults {
@@ -293,8 +293,8 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 	return out, by
 }
 
-// DescribeOutcomes explains a [Depends] decision by listing the decision on
-// each path together with the path's condition.
+// DescribeOutcomes explains a [DependsOnPath] decision by listing the decision
+// on each path together with the path's condition.
 func (a *Result) DescribeOutcomes() string {
 	var parts []string
 	for i, results := range a.ProxyResults {

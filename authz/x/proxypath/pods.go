@@ -78,11 +78,12 @@ func parseLabels(text string) map[string]string {
 	return out
 }
 
-// anyPod is the workload name that represents pods of which only the namespace
-// is known.
+// anyPodName is the workload name that represents pods of which only the
+// namespace is known.
 const anyPodName = "*"
 
-// formatLabels formats labels as a=b,c=d. It returns anyPod if there are none.
+// formatLabels formats labels as a=b,c=d. It returns anyPodName if there are
+// none.
 func formatLabels(labels map[string]string) string {
 	if len(labels) == 0 {
 		return anyPodName
@@ -143,9 +144,10 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 	})
 }
 
-// withLabelVariants returns one, followed by a variant for each policy selector
-// that the pods could also match if they had more labels. The function may
-// reports whether the pods can have the labels of a selector.
+// withLabelVariants returns the candidate base, followed by a variant for each
+// policy selector that the pods could also match if they had more labels. The
+// function canHaveLabels reports whether the pods can have the labels of a
+// selector.
 func (f *pathFinder) withLabelVariants(
 	base podCandidate, canHaveLabels func(labels map[string]string) bool,
 ) []podCandidate {
@@ -192,9 +194,9 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// addPodPaths adds a path to each of the candidate pods in cases, each starting
-// with the proxies in before. Pods that are subject to the same policies share
-// one path.
+// addPodPaths adds one path to the plan for each of the candidate pods. Each
+// path starts with the proxies in the argument before. Pods that are subject to
+// the same policies share one path.
 func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 	type group struct {
 		path Path
@@ -257,8 +259,9 @@ func joinConditions(a, b string) string {
 	return a + ", and " + b
 }
 
-// possibleModes returns the data plane modes that the pods c may have. Pods
-// behind a waypoint are assumed to be in ambient mode if their mode is unknown.
+// possibleDataplaneModes returns the data plane modes that the pods c may have.
+// Pods behind a waypoint are assumed to be in ambient mode if their mode is
+// unknown.
 func (f *pathFinder) possibleDataplaneModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.set.IsGateway(c.Namespace, c.Labels):
@@ -283,9 +286,9 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.Object.Namespace, account)
 }
 
-// podProxy returns the sidecar, ztunnel or gateway that serves the pods c in
-// the given mode. The result enforced lists the policies that this proxy
-// enforces, and is "" if there are none.
+// podProxy returns the sidecar, ztunnel or gateway that serves the candidate
+// pods c in the given data plane mode. The second result lists the policies
+// that this proxy enforces, and is "" if there are none.
 func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, before []Proxy) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
 		return p, ""

@@ -11,12 +11,12 @@ import (
 // the input.
 const placeholderName = "*"
 
-// MinimalTargets returns the targets to which a policy or RequestAuthentication
-// with the given namespace and spec applies, regardless of the rest of the
-// mesh. They are the objects in its targetRefs, each with the waypoint that the
-// input assigns to it, or a pod that has exactly the labels of its selector.
-// Another policy that applies to all of these targets applies wherever this one
-// does.
+// GuaranteedTargets returns the targets to which a policy or
+// RequestAuthentication with the given namespace and spec applies, regardless
+// of the rest of the mesh. They are the objects in its targetRefs, each with
+// the waypoint that the input assigns to it, or a pod that has exactly the
+// labels of its selector. Another policy that applies to all of these targets
+// applies wherever this one does.
 func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	f := &pathFinder{set: set, plan: &Plan{}}
 	refs := manifest.TargetRefsIn(namespace, spec)
@@ -51,7 +51,7 @@ func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.Attach
 	return out
 }
 
-// minimalSelectorTargets implements [MinimalTargets] for a spec without
+// guaranteedSelectorTargets implements [GuaranteedTargets] for a spec without
 // targetRefs. The target is a pod in ambient mode, or a pod with a sidecar if
 // ztunnel would not enforce the policy. Sidecars enforce every policy that
 // ztunnel does.
@@ -68,8 +68,8 @@ func (f *pathFinder) guaranteedSelectorTargets(namespace string, spec manifest.A
 	return []manifest.Target{t}
 }
 
-// MayOverlap reports whether two resources, each an AuthorizationPolicy or a
-// RequestAuthentication, may apply to the same request. If the input is
+// PoliciesMayOverlap reports whether two resources, each an AuthorizationPolicy
+// or a RequestAuthentication, may apply to the same request. If the input is
 // inconclusive, it returns true.
 func PoliciesMayOverlap(
 	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,

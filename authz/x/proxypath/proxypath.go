@@ -2,8 +2,8 @@
 // its client and a service, and which policies each of them enforces.
 //
 //	plan, err := proxypath.Find(set, proxypath.Options{
-//		TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"},
-//		Client:        "cluster.local/ns/web/sa/front",
+//		TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
+//		Client: "cluster.local/ns/web/sa/front",
 //	})
 //	for _, path := range plan.Paths {
 //		for _, proxy := range path.Proxies {
@@ -37,8 +37,8 @@ import (
 
 // Options describes the client and the destination of a request.
 type Options struct {
-	// TargetOptions selects the destination. Here its For field may also name a
-	// workload, as Deployment/<namespace>/<name> or
+	// TargetOptions selects the destination. Here its TargetName field may also
+	// name a workload, as Deployment/<namespace>/<name> or
 	// Pod/<namespace>/<label>=<value>,... with one or more labels.
 	manifest.TargetOptions
 	// Port is the port that the client dials. If it is 0 and the Service has
@@ -51,7 +51,7 @@ type Options struct {
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
 	DefaultPodMode istio.Mode
-	// SkipNameCheck indicates that For cannot be misspelled, for example
+	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
 	SkipNameCheck bool
@@ -102,14 +102,15 @@ type Proxy struct {
 	WaypointIdentity string
 	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
-	// NoIdentity is true if the connection is plaintext and so has no client
-	// identity.
+	// NoClientIdentity is true if the connection is plaintext and so has no
+	// client identity.
 	NoClientIdentity bool
-	// Rejection explains why the proxy closes the connection before it
+	// RejectionReason explains why the proxy closes the connection before it
 	// evaluates any policy. It is empty if the proxy accepts the connection.
 	RejectionReason string
-	// Routes holds the routes that rewrite the path and host before the proxy
-	// sees the request. It has one list for each preceding proxy, in order.
+	// RewriteRoutes holds the routes that rewrite the path and host before the
+	// proxy sees the request. It has one list for each preceding proxy, in
+	// order.
 	RewriteRoutes [][]*manifest.RewriteRoute
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// workloadKinds lists the kinds with which Options.For can name a workload.
-// This is useful if there is no Service or if the pods are called by IP
-// address.
+// workloadKinds lists the kinds with which Options.TargetName can name a
+// workload. This is useful if there is no Service or if the pods are called by
+// IP address.
 var workloadKinds = []string{
 	"workload", "pod", "deployment", "replicaset", "statefulset", "daemonset", "job", "cronjob",
 }
@@ -144,7 +144,7 @@ type selectedTarget struct {
 	enforcementKey string
 }
 
-// onlySelectorTarget returns the destination of the policies without
+// uniqueSelectorTarget returns the destination of the policies without
 // targetRefs. It returns an error if there is none, or if there are several
 // that are enforced differently.
 func (f *pathFinder) uniqueSelectorTarget() (istio.Object, error) {
@@ -229,9 +229,9 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 }
 
 // selectorTargets returns the Services whose pods are selected by policies
-// without targetRefs. If there are none, or if all is true, it also returns the
-// workloads without a Service and the pods that are known only from the
-// selector of a policy.
+// without targetRefs. If there are none, or if the argument all is true, it
+// also returns the workloads without a Service and the pods that are known only
+// from the selector of a policy.
 func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 	var out []selectedTarget
 	known := map[istio.Object]bool{}

@@ -9,16 +9,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A transport describes how a connection arrives at the proxy of a pod.
+// A podTransport describes how a connection arrives at the proxy of a pod.
 type podTransport struct {
 	// condition describes when this transport is used. It is empty if this is
 	// the only possible transport.
 	condition string
-	// bypass is true if the sidecar does not intercept the port.
+	// bypassesSidecar is true if the sidecar does not intercept the port.
 	bypassesSidecar bool
 	// plaintext is true if the connection has no client identity.
 	plaintext bool
-	// rejection explains why the proxy closes the connection, if it does.
+	// rejectionReason explains why the proxy closes the connection, if it does.
 	rejectionReason string
 }
 
@@ -27,14 +27,16 @@ const (
 	conditionMTLSMode     = "the mTLS mode is "
 )
 
-// IsPortCondition reports whether when, the condition of a [Path], concerns the
-// mutual TLS mode of a port or whether a sidecar intercepts the port.
+// IsPortCondition reports whether condition, the Condition of a [Path],
+// concerns the mutual TLS mode of a port or whether a sidecar intercepts the
+// port.
 func IsPortCondition(condition string) bool {
 	return strings.Contains(condition, conditionPortBypassed) || strings.Contains(condition, conditionMTLSMode)
 }
 
-// transports returns the possible transports of a connection to a pod's proxy.
-// They depend on PeerAuthentications and on the ports that sidecars intercept.
+// possibleTransports returns the possible transports of a connection to a pod's
+// proxy. They depend on PeerAuthentications and on the ports that sidecars
+// intercept.
 func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Args returns the arguments that make "waypoint authz check" evaluate q.
+// CheckCommandArgs returns the arguments that make "waypoint authz check"
+// evaluate q.
 func (q *Query) CheckCommandArgs() []string {
 	var out []string
 	add := func(flag, value string) {
@@ -50,7 +51,8 @@ func (q *Query) CheckCommandArgs() []string {
 	return out
 }
 
-// ShellArgs returns [Query.Args] as a single string, quoted for a POSIX shell.
+// ShellArgs returns [Query.CheckCommandArgs] as a single string, quoted for a
+// POSIX shell.
 func (q *Query) ShellArgs() string {
 	var b strings.Builder
 	for i, arg := range q.CheckCommandArgs() {

@@ -3,8 +3,8 @@
 // check", from the cases of a test table, and as witnesses for "waypoint authz
 // diff".
 //
-//	q := query.Query{Source: "cluster.local/ns/shop/sa/web", Method: "GET", Path: "/cart", Host: "cart", Port: 80}
-//	r, err := q.Request(pathnorm.Base)
+//	q := query.Query{ClientIdentity: "cluster.local/ns/shop/sa/web", Method: "GET", Path: "/cart", Host: "cart", Port: 80}
+//	r, err := q.ToAuthzRequest(pathnorm.Base)
 //	result := chain.Decide(r)
 //	fmt.Println("waypoint authz check -f policies/ " + q.ShellArgs())
 //
@@ -30,8 +30,8 @@ type Query struct {
 	// are then ignored.
 	TCP bool
 
-	// Source is the client's identity, with or without the spiffe:// prefix. It
-	// is empty for a client without an identity.
+	// ClientIdentity is the client's identity, with or without the spiffe://
+	// prefix. It is empty for a client without an identity.
 	ClientIdentity string
 
 	// Method, Scheme, Host and Path are as the client sends them. Host includes
@@ -72,8 +72,8 @@ var placeholderDestination = netip.MustParseAddr("192.0.2.1")
 var ErrInvalidPath = errors.New(
 	"the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
 
-// Identity returns Source with the spiffe:// prefix, or "" if the client has no
-// identity.
+// Identity returns q.ClientIdentity with the spiffe:// prefix, or "" if the
+// client has no identity.
 func (q *Query) Identity() string {
 	if q.ClientIdentity == "" || strings.HasPrefix(q.ClientIdentity, spiffePrefix) {
 		return q.ClientIdentity
@@ -81,8 +81,8 @@ func (q *Query) Identity() string {
 	return spiffePrefix + q.ClientIdentity
 }
 
-// Request converts q to the request that a waypoint would see, normalizing the
-// path according to paths. The result shares memory with q.
+// ToAuthzRequest converts q to the request that a waypoint would see. It
+// normalizes the path with the given options. The result shares memory with q.
 func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
 		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,

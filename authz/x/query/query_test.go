@@ -59,7 +59,7 @@ func TestRequestHasAllAttributes(t *testing.T) {
 }
 
 // TestShellArgsRoundTrip verifies that a shell parses the output of ShellArgs
-// back into Args.
+// back into CheckCommandArgs.
 func TestShellArgsRoundTrip(t *testing.T) {
 	sh, err := exec.LookPath("sh")
 	if err != nil {

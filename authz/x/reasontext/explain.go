@@ -120,7 +120,7 @@ func describeMismatch(reasons []authz.Reason) string {
 	return joinReasons(parts)
 }
 
-// maxReasons is the maximum number of reasons listed in an explanation.
+// maxListedReasons is the maximum number of reasons listed in an explanation.
 const maxListedReasons = 4
 
 func joinReasons(parts []string) string {
@@ -130,8 +130,8 @@ func joinReasons(parts []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// reasonParts returns the attribute name, actual value and expected value of r
-// in policy terms. The values of sensitive headers are redacted.
+// reasonNameAndValues returns the attribute name, actual value and expected
+// value of r in policy terms. The values of sensitive headers are redacted.
 func reasonNameAndValues(r *authz.Reason) (name, got, wanted string) {
 	name = AttributeName(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {

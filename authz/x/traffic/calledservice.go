@@ -5,19 +5,19 @@ import (
 	"strings"
 )
 
-// maxTrackedServices limits the size of Reader.servicesByIP. Real meshes have
-// fewer Services.
+// maxTrackedServices limits the size of LogReader.servicesByIP. Real meshes
+// have fewer Services.
 const maxTrackedServices = 100_000
 
-// restoreCalledService sets e.Service to the Service that the client called. A
-// waypoint's log names the Service that the request was routed to. That is a
-// different Service if an HTTPRoute selects another backend, and none at all if
-// the route responds directly.
+// restoreCalledService sets e.ServiceHost to the Service that the client
+// called. A waypoint's log names the Service that the request was routed to.
+// That is a different Service if an HTTPRoute selects another backend, and none
+// at all if the route responds directly.
 //
-// The address that the client dialed belongs to exactly one Service. The Reader
-// learns this mapping from requests whose host names the Service that they were
-// routed to. Until it has seen such a request, it uses the host if that is a
-// Service name.
+// The address that the client dialed belongs to exactly one Service. The
+// LogReader learns this mapping from requests whose host names the Service that
+// they were routed to. Until it has seen such a request, it uses the host if
+// that is a Service name.
 func (r *LogReader) restoreCalledService(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
@@ -40,7 +40,7 @@ func (r *LogReader) restoreCalledService(e *LogEntry) {
 }
 
 // qualifyServiceHost returns the fully qualified Service name that host denotes
-// for a client in the namespace of the Service near. The host can be cart,
+// for a client in the same namespace as nearbyService. The host can be cart,
 // cart.shop, cart.shop.svc or the full name. The result is "" for any other
 // host.
 func qualifyServiceHost(host, nearbyService string) string {

@@ -27,8 +27,8 @@ type csvParser struct {
 // locales.
 var csvSeparators = []rune{',', ';', '\t'}
 
-// detectCSV returns a parser if a file that begins with start is CSV, and nil
-// otherwise.
+// detectCSV returns a parser if a log file is CSV, and nil otherwise. The
+// argument start holds the first bytes of the file.
 func (r *LogReader) detectCSV(start []byte) *csvParser {
 	if end := bytes.LastIndexByte(start, '\n'); end > 0 && len(start) >= formatDetectionBytes/2 {
 		start = start[:end+1]
@@ -64,8 +64,8 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 	return nil
 }
 
-// scratchCopy returns a Reader with the same settings for trial parsing. Using
-// it does not affect r's statistics.
+// cloneForTrialParse returns a LogReader with the same settings for trial
+// parsing. Using it does not affect r's statistics.
 func (r *LogReader) cloneForTrialParse() *LogReader {
 	names := *r.jsonFields
 	names.fieldNamesByUsedKey = map[string]string{}
@@ -118,8 +118,8 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 	}
 }
 
-// readLineFromColumns looks for a whole log line in the columns of row, longest
-// first, and calls each for its entries.
+// readLineFromColumns looks for a whole log line in the cells of the CSV row,
+// longest cell first, and calls onEntry for the line's entries.
 func (r *LogReader) readLineFromColumns(row []string, depth int, onEntry func(*LogEntry)) int {
 	for _, i := range columnIndexesLongestFirst(row) {
 		if strings.ContainsAny(row[i], " {/") {
@@ -131,8 +131,9 @@ func (r *LogReader) readLineFromColumns(row []string, depth int, onEntry func(*L
 	return 0
 }
 
-// readRow calls each for the entry in row, which is either a log line in one
-// column or is spread over the columns. It returns the number of entries.
+// readRow calls onEntry for the log entry in a CSV row. The entry is either a
+// whole log line in one column or is spread over the columns. It returns the
+// number of entries.
 func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 	for i, cell := range row {
 		row[i] = strings.TrimSpace(cell)
@@ -179,7 +180,7 @@ func splitColumnName(column string) []string {
 	return strings.Split(strings.TrimSuffix(strings.ReplaceAll(column, `"`, ""), ".keyword"), ".")
 }
 
-// setNested stores value in object under the nested keys in path.
+// setNestedValue stores value in object under the nested keys in path.
 func setNestedValue(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)
@@ -192,8 +193,8 @@ func setNestedValue(object map[string]any, path []string, value string) {
 	object[path[0]] = value
 }
 
-// indexesByLength returns the indexes of row, ordered from the longest string
-// to the shortest.
+// columnIndexesLongestFirst returns the indexes of row, ordered from the
+// longest string to the shortest.
 func columnIndexesLongestFirst(row []string) []int {
 	out := make([]int, len(row))
 	for i := range out {

@@ -55,8 +55,8 @@ func (s *PolicyGenerator) usesZtunnel(to policyDestination) bool {
 	return to.enforcedAtPods && s.service(to.Object) != nil && s.Mesh.NamespaceMode(to.Namespace) == istio.Ambient
 }
 
-// hasSeveralPorts reports whether the destination to has more than one port, so
-// that its HTTP rules must specify ports to be exact.
+// hasSeveralPorts reports whether the given destination has more than one port,
+// so that its HTTP rules must specify ports to be exact.
 func (s *PolicyGenerator) hasSeveralPorts(to policyDestination) bool {
 	if svc := s.service(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true

@@ -43,8 +43,9 @@ var jsonFieldNames = map[logField][]string{
 	fieldResponseCodeDetails: {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
 }
 
-// wrapperKeys lists the keys of objects in which log collectors wrap a whole
-// entry. embeddedLineKeys lists the keys of strings that hold a whole log line.
+// collectorWrapperKeys lists the keys of objects in which log collectors wrap a
+// whole entry. embeddedLineKeys lists the keys of strings that hold a whole log
+// line.
 var (
 	collectorWrapperKeys = []string{
 		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",

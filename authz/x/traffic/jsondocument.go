@@ -7,10 +7,10 @@ import (
 	"io"
 )
 
-// isJSONDocument reports whether a file that begins with start is JSON that
-// does not have one value per line. It is either indented, as jq and editors
-// write it, so that the first line ends in an opening bracket, or one very long
-// line, as log services return it.
+// isJSONDocument reports whether a log file is JSON that does not have one
+// value per line. The argument start holds the first bytes of the file. Such a
+// file is either indented, as jq and editors write it, so that the first line
+// ends in an opening bracket, or one very long line, as log services return it.
 func isJSONDocument(start []byte) bool {
 	start = bytes.TrimLeft(start, " \t\r\n")
 	if len(start) == 0 || start[0] != '[' && start[0] != '{' {

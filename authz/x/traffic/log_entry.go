@@ -1,19 +1,19 @@
 // Package traffic reads access logs, replays them against policies, and
 // generates policies from them.
 //
-//	r, err := traffic.NewReader(traffic.Options{})
-//	err = r.Read(name, file, func(e *traffic.Entry) { ... })
+//	r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
+//	err = r.Read(name, file, func(e *traffic.LogEntry) { ... })
 //
-// A [Reader] understands the default text formats of Istio and Envoy, any other
-// text format given as a format string, and JSON with commonly configured keys.
-// Lines may have a prefix, such as those added by container runtimes and by
-// kubectl logs --timestamps and --prefix.
+// A [LogReader] understands the default text formats of Istio and Envoy, any
+// other text format given as a format string, and JSON with commonly configured
+// keys. Lines may have a prefix, such as those added by container runtimes and
+// by kubectl logs --timestamps and --prefix.
 //
 // A log contains only some of the attributes that policies use.
-// [Entry.KnownFields] lists them, and the other attributes are never guessed.
-// [Replayer] reports a request as allowed or denied only if that is the
-// decision for any value of the missing attributes. Otherwise the decision is
-// [Unknown].
+// [LogEntry.KnownFields] lists them, and the other attributes are never
+// guessed. [Replayer] reports a request as allowed or denied only if that is
+// the decision for any value of the missing attributes. Otherwise the decision
+// is [Unknown].
 //
 // Logs contain client-controlled strings, so these are quoted whenever they are
 // printed.
@@ -32,7 +32,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A FieldSet is a bit set of request attributes that policies can match on.
+// An AttributeSet is a bit set of request attributes that policies can match
+// on.
 type AttributeSet uint16
 
 // The request attributes that a log may contain.
@@ -50,7 +51,7 @@ const (
 	neverLogged // tokens, other headers and metadata
 )
 
-// fieldDisplayNames holds the user-facing name of each FieldSet bit, in bit
+// fieldDisplayNames holds the user-facing name of each AttributeSet bit, in bit
 // order.
 var fieldDisplayNames = []string{
 	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
@@ -67,14 +68,14 @@ func (f AttributeSet) String() string {
 	return strings.Join(out, ", ")
 }
 
-// An Entry is one logged request or, if TCP is set, one logged connection.
+// A LogEntry is one logged request or, if TCP is set, one logged connection.
 type LogEntry struct {
 	query.Query
 	// KnownFields is the set of attributes that the log contains. The other
 	// fields of Query are meaningless.
 	KnownFields AttributeSet
-	// Service is the host name of the destination, taken from the cluster or
-	// route name. It is empty if the log does not identify the destination.
+	// ServiceHost is the host name of the destination, taken from the cluster
+	// or route name. It is empty if the log does not identify the destination.
 	ServiceHost string
 	// Status is the response status. It is 0 if the log does not contain it or
 	// there was no response.
@@ -82,16 +83,16 @@ type LogEntry struct {
 	// WasDenied is true if policies denied the request at the time that it was
 	// logged.
 	WasDenied bool
-	// Count is the number of requests that the entry represents if it
+	// RequestCount is the number of requests that the entry represents if it
 	// summarizes metrics. It is zero for a line of an access log.
 	RequestCount int
 	// namespace and workload describe the destination of an entry that
 	// summarizes metrics.
 	namespace string
 	workload  istio.Object
-	// loggedAtWaypoint is true if Service was taken from a waypoint's route,
-	// which may have sent the request to a different Service than the one that
-	// was called.
+	// loggedAtWaypoint is true if ServiceHost was taken from a waypoint's
+	// route, which may have sent the request to a different Service than the
+	// one that was called.
 	loggedAtWaypoint bool
 	// loggedAtPods is true if the entry was logged by the destination's sidecar
 	// or ztunnel.
@@ -111,7 +112,7 @@ type LogEntry struct {
 }
 
 // ServiceObject returns the Service that was called. It returns false if
-// e.Service is not the host name of a Service.
+// e.ServiceHost is not the host name of a Service.
 func (e *LogEntry) ServiceObject() (o istio.Object, ok bool) {
 	parts := strings.SplitN(e.ServiceHost, ".", 4)
 	if len(parts) < 3 || parts[2] != "svc" || !isDNSLabel(parts[0]) || !isDNSLabel(parts[1]) {

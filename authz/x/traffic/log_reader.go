@@ -15,14 +15,14 @@ import (
 	"unicode/utf8"
 )
 
-// Options configures a [Reader].
+// LogReaderOptions configures a [Reader].
 type LogReaderOptions struct {
 	// Format is the format of text logs, in Envoy's notation. If it is empty,
 	// the default formats of Istio and Envoy are recognized.
 	Format string
-	// Fields maps a field to the key under which JSON logs store it. The valid
-	// fields are method, path, host, identity, address, destination, cluster
-	// and status.
+	// JSONFieldKeys maps a field to the key under which JSON logs store it. The
+	// valid fields are method, path, host, identity, address, destination,
+	// cluster and status.
 	JSONFieldKeys map[string]string
 }
 
@@ -35,8 +35,8 @@ const maxLineBytes = 1 << 20
 // few MiB.
 const maxDocumentBytes = 64 << 20
 
-// sniffSize is the number of bytes at the start of a file that are inspected to
-// detect its format.
+// formatDetectionBytes is the number of bytes at the start of a file that are
+// inspected to detect its format.
 const formatDetectionBytes = 1 << 16
 
 // An UnparsedLine is a line that could not be parsed as a log entry.
@@ -46,7 +46,7 @@ type UnparsedLine struct {
 	Text string // the start of the line
 }
 
-// Stats summarizes the input that a [Reader] has read.
+// ReadStats summarizes the input that a [Reader] has read.
 type ReadStats struct {
 	LineCount, EntryCount int
 	// ProxyLogLines counts empty lines and lines from the proxy's own
@@ -71,7 +71,7 @@ type ReadStats struct {
 	Windows []ObservationWindow
 }
 
-// A Reader parses access logs, one file after another, and accumulates
+// A LogReader parses access logs, one file after another, and accumulates
 // statistics about them.
 type LogReader struct {
 	Stats        ReadStats
@@ -84,8 +84,8 @@ type LogReader struct {
 	err        error // stops the current Read
 }
 
-// NewReader returns a Reader configured by o. It returns an error if o has an
-// invalid format or field name.
+// NewLogReader returns a LogReader configured by o. It returns an error if o
+// has an invalid format or field name.
 func NewLogReader(o LogReaderOptions) (*LogReader, error) {
 	r := &LogReader{servicesByIP: map[netip.Addr]string{}}
 	var err error
@@ -111,8 +111,9 @@ func NewLogReader(o LogReaderOptions) (*LogReader, error) {
 	return r, nil
 }
 
-// Read calls each for every entry in log, in order. The entry is valid only
-// until each returns. The log may be compressed with gzip or bzip2.
+// Read calls onEntry for every entry in the access log, in order. The entry is
+// valid only until onEntry returns. The log may be compressed with gzip or
+// bzip2.
 func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) error {
 	plain, err := decompress(bufio.NewReaderSize(log, 1<<16))
 	if err != nil {
@@ -157,7 +158,7 @@ func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) er
 	}
 }
 
-// recordJSONFieldNames sets Stats.JSONFieldNames from the JSON keys used so
+// recordJSONFieldNames sets r.Stats.JSONFieldNames from the JSON keys used so
 // far.
 func (r *LogReader) recordJSONFieldNames() {
 	r.Stats.JSONFieldNames = nil
@@ -195,8 +196,8 @@ func (r *LogReader) processLine(name string, number int, raw []byte, tooLong boo
 	}
 }
 
-// countNonEntry counts a line that is not a log entry, either as a line of the
-// proxy's own log or as unparsed.
+// countNonEntryLine counts a line that is not a log entry, either as a line of
+// the proxy's own log or as unparsed.
 func (r *LogReader) countNonEntryLine(text string) {
 	if isProxyLogLine(text) {
 		r.countProxyLogLine()
@@ -224,9 +225,9 @@ func (r *LogReader) countUnparsedLine(text string) {
 // JSON inside a log service's response.
 const maxNestingDepth = 10
 
-// readEntries calls each for every log entry in text and returns their number.
-// A line usually has at most one entry, but a log service's response can have
-// many.
+// readEntries calls onEntry for every log entry in text and returns their
+// number. A line usually has at most one entry, but a log service's response
+// can have many.
 func (r *LogReader) readEntries(text string, depth int, onEntry func(*LogEntry)) int {
 	text = strings.TrimSpace(text)
 	if depth > maxNestingDepth {
@@ -280,7 +281,7 @@ var proxyLogPattern = regexp.MustCompile(
 
 // jsonLevelPattern matches a proxy's application log line in JSON format.
 // Collectors also add a level to access logs, so a line that matches
-// requestLinePattern is not treated as an application log line.
+// httpRequestLinePattern is not treated as an application log line.
 var jsonLevelPattern, httpRequestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
 	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 

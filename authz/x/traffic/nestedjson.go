@@ -36,11 +36,11 @@ func findObjectStart(text string) int {
 	}
 }
 
-// readJSONValue calls each for every log entry in the JSON value v and returns
-// their number. An object can be an entry, contain a log line, or contain lists
-// of either. Log services return such lists: the events of `aws logs
-// filter-log-events`, Elasticsearch hits, Splunk results, and Loki values, in
-// which each line follows its timestamp.
+// readJSONValue calls onEntry for every log entry in the JSON value v and
+// returns their number. An object can be an entry, contain a log line, or
+// contain lists of either. Log services return such lists: the events of `aws
+// logs filter-log-events`, Elasticsearch hits, Splunk results, and Loki values,
+// in which each line follows its timestamp.
 func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
@@ -95,8 +95,8 @@ func splunkRawLine(v map[string]any) string {
 	return raw
 }
 
-// readNestedObject looks for a request that a collector has stored under a
-// custom key of v, such as log_processed, and passes it to each.
+// readNestedObject looks for a log entry that a collector has stored under a
+// custom key of v, such as log_processed, and passes the entry to onEntry.
 func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*LogEntry)) int {
 	for _, key := range slices.Sorted(maps.Keys(v)) {
 		inner, ok := v[key].(map[string]any)
@@ -114,8 +114,8 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 	return 0
 }
 
-// readNestedLists calls each for the log entries in all lists within v, at any
-// depth. Objects outside of lists are not treated as entries, because they
+// readNestedLists calls onEntry for the log entries in all lists within v, at
+// any depth. Objects outside of lists are not treated as entries, because they
 // describe the log service's response.
 func (r *LogReader) readNestedLists(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
@@ -149,7 +149,7 @@ func (r *LogReader) readNestedLists(v any, depth int, onEntry func(*LogEntry)) (
 	return n
 }
 
-// readListElement calls each for the log entries in one list element. The
+// readListElement calls onEntry for the log entries in one list element. The
 // element can be a line, an object, or a row that contains a line, such as
 // Loki's pair of timestamp and line.
 func (r *LogReader) readListElement(v any, depth int, onEntry func(*LogEntry)) int {
@@ -200,9 +200,9 @@ func (r *LogReader) countUnparsedElement(v any) {
 	r.countNonEntryLine(line)
 }
 
-// cellsToObject converts a list of name and value cells to an object. `aws logs
-// get-query-results` writes rows in this form, and OpenTelemetry uses it for
-// the attributes of a record. The result is nil for any other list.
+// nameValueListToObject converts a list of name and value cells to an object.
+// `aws logs get-query-results` writes rows in this form, and OpenTelemetry uses
+// it for the attributes of a record. The result is nil for any other list.
 func nameValueListToObject(list []any) map[string]any {
 	out := map[string]any{}
 	for _, one := range list {

@@ -14,7 +14,8 @@ import (
 // observe" writes. Fields may be added without changing it.
 const CallsFormat = "gowaypoint.calls/v1"
 
-// A Window describes the period that a list of calls covers.
+// An ObservationWindow describes the period that the output of "waypoint authz
+// observe" covers.
 type ObservationWindow struct {
 	Start      time.Time `json:"start"`
 	End        time.Time `json:"end"`
@@ -36,19 +37,20 @@ func (p Period) String() string {
 	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
 }
 
-// The values of [Edge.Reporter], which are those of Istio's reporter label.
+// The values of [CallEdge.Reporter], which are those of Istio's reporter label.
 const (
 	ReporterWaypoint    = "waypoint"
 	ReporterDestination = "destination" // ztunnel or a sidecar
 )
 
-// An Edge is a pair of a client and the destination that it called.
+// A CallEdge is a client together with a destination that it called, as
+// reported by Istio's metrics.
 type CallEdge struct {
 	Reporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
 	Protocol string `json:"protocol"`
-	// Source is the client's identity. If the client has none, SourceWorkload
-	// may name the client as NAMESPACE/NAME.
+	// ClientIdentity is the client's identity. If the client has none,
+	// SourceWorkload may name the client as NAMESPACE/NAME.
 	ClientIdentity string `json:"source"`
 	SourceWorkload string `json:"sourceWorkload,omitempty"`
 	// Namespace is the destination's namespace. Service is its host name, or
@@ -61,7 +63,7 @@ type CallEdge struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-// A Call summarizes the traffic of one [Edge].
+// An ObservedCall summarizes the traffic of one [CallEdge].
 type ObservedCall struct {
 	CallEdge
 	// Denied is true if every request or connection was denied.
@@ -73,7 +75,7 @@ type ObservedCall struct {
 	FirstSeen time.Time `json:"firstSeen"`
 }
 
-// Entry returns c as an access log entry.
+// ToLogEntry returns c as an access log entry.
 func (c *ObservedCall) ToLogEntry() *LogEntry {
 	e := &LogEntry{
 		KnownFields: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
@@ -117,8 +119,9 @@ func isCallsLine(v map[string]any) bool {
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
 
-// readCallsLine reads one line of the calls format and passes its entry, if
-// any, to each. It returns 1 if the line is valid and 0 otherwise.
+// readCallsLine reads one line of the output of "waypoint authz observe" and
+// passes its log entry, if any, to onEntry. It returns 1 if the line is valid
+// and 0 otherwise.
 func (r *LogReader) readCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
 	if v["format"] != CallsFormat {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber,
@@ -148,6 +151,6 @@ func (r *LogReader) readCallsLine(v map[string]any, onEntry func(*LogEntry)) int
 	return r.emitEntry(line.ToLogEntry(), onEntry)
 }
 
-// MaxCallCount is the largest valid [Call.Count]. It keeps sums far from
-// overflowing.
+// MaxCallCount is the largest valid [ObservedCall.Count]. It keeps sums far
+// from overflowing.
 const MaxCallCount = 1<<31 - 1

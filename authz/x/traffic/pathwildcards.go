@@ -18,8 +18,8 @@ func normalizePath(path string) (string, bool) {
 	return path, ok
 }
 
-// wildcardIDs replaces each segment of path that looks like an identifier, such
-// as a number, UUID, hash or date, with a wildcard.
+// replaceIDsWithWildcards replaces each segment of path that looks like an
+// identifier, such as a number, UUID, hash or date, with a wildcard.
 func replaceIDsWithWildcards(path string) string {
 	segments := strings.Split(path, "/")
 	changed := false
@@ -34,10 +34,10 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// wildcardIDsForPolicy is a stricter form of wildcardIDs for generated
-// policies, in which a wildcard allows any other value of the segment. It does
-// not replace page names, or the only segment of a path, because /{*} would
-// allow every top-level page of the server.
+// replaceIDsForPolicy is a stricter form of replaceIDsWithWildcards for
+// generated policies, in which a wildcard allows any other value of the
+// segment. It does not replace page names, or the only segment of a path,
+// because /{*} would allow every top-level page of the server.
 func replaceIDsForPolicy(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
@@ -54,9 +54,9 @@ func isSingleSegment(segments []string) bool {
 	return len(segments) == 2 || len(segments) == 3 && segments[2] == ""
 }
 
-// pageExtensions lists the file extensions of scripts, configuration files and
-// backups. Each such file is a distinct page, and scanners request hundreds of
-// them.
+// pageFileExtensions lists the file extensions of scripts, configuration files
+// and backups. Each such file is a distinct page, and scanners request hundreds
+// of them.
 const pageFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
 	"bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "

@@ -32,19 +32,19 @@ type PolicyGenerator struct {
 
 	requestCounts map[observedRequestKey]int
 	atCapacity    bool // collapsing paths frees no more space
-	// ports holds the ports that each client used, per destination. Zero
-	// represents an unknown port.
+	// portsByDestination holds the ports that each client used, per
+	// destination. Zero represents an unknown port.
 	portsByDestination map[policyDestination]map[string][]uint16
 }
 
-// A destination is the subject of one generated policy: either a Service at its
-// waypoint, or the Service's pods.
+// A policyDestination is the subject of one generated policy: either a Service
+// at its waypoint, or the Service's pods.
 type policyDestination struct {
 	istio.Object
 	enforcedAtPods bool
 }
 
-// A requestKey identifies one kind of observed request.
+// An observedRequestKey identifies one kind of observed request.
 type observedRequestKey struct {
 	service policyDestination
 	client  string // "" if the log has no identity
@@ -169,9 +169,9 @@ const (
 	firstSegmentThresholdFactor = 5 // multiplies the threshold
 )
 
-// collapseSiblings replaces a path segment with a wildcard if it has more than
-// threshold distinct values among paths that are otherwise identical. It
-// returns the merged request counts.
+// collapseSiblingSegments replaces a path segment with a wildcard if it has
+// more than threshold distinct values among paths that are otherwise identical.
+// It returns the merged request counts.
 func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
 	for changed := true; changed; {
 		changed = false
@@ -234,8 +234,8 @@ func collapseSiblingSegments(all map[observedRequestKey]int, threshold int) map[
 	return all
 }
 
-// A Policy is a generated AuthorizationPolicy that allows the observed traffic
-// to one Service.
+// A GeneratedPolicy is a generated AuthorizationPolicy that allows the observed
+// traffic to one Service.
 type GeneratedPolicy struct {
 	Service      istio.Object    `json:"-"`
 	TargetName   string          `json:"for"`
@@ -259,15 +259,15 @@ type GeneratedPolicy struct {
 	// policy was generated for the pods, because the Service is not in the
 	// input.
 	PodsUnprotected bool `json:"podsOpen,omitempty"`
-	// RareOmitted lists the infrequent requests that the rules do not allow,
-	// and RareAllowed lists those that they do.
+	// OmittedRareRequests lists the infrequent requests that the rules do not
+	// allow, and AllowedRareRequests lists those that they do.
 	OmittedRareRequests []ObservedRequest `json:"rare,omitempty"`
 	AllowedRareRequests []ObservedRequest `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
 
-// A Rule allows a group of clients to perform the same operations.
+// A GeneratedRule allows a group of clients to perform the same operations.
 type GeneratedRule struct {
 	// Principals lists the clients. It is empty if the log has no identities.
 	Principals   []string    `json:"principals,omitempty"`
@@ -314,8 +314,9 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	return out
 }
 
-// maxRareKinds is the maximum number of distinct rare requests that are allowed
-// for one client. A batch job has a few, and a scanner has hundreds.
+// maxRareRequestsPerClient is the maximum number of distinct rare requests that
+// are allowed for one client. A batch job has a few, and a scanner has
+// hundreds.
 const maxRareRequestsPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequestKey]int) GeneratedPolicy {
@@ -406,8 +407,8 @@ func compareRequestKeys(a, b observedRequestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
-// literalPathsByTemplate maps each wildcard path in all to the observed literal
-// paths that it also matches.
+// literalPathsByTemplate maps each wildcard path among the given requests to
+// the observed literal paths that it also matches.
 func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide templateTrie

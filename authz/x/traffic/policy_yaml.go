@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-// WriteYAML writes policies as manifests for kubectl, with comments that show
-// the traffic behind each rule. The map skipped holds the number of skipped
-// requests per reason.
+// WriteYAML writes the generated policies as manifests for kubectl, with
+// comments that show the traffic behind each rule. The argument skipped holds
+// the number of skipped requests per reason.
 func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) error {
 	var b strings.Builder
 	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
@@ -68,8 +68,8 @@ func formatClientCount(n int) string {
 	return fmt.Sprintf("%d clients", n)
 }
 
-// maxRareListed is the maximum number of omitted rare requests that are listed
-// in a policy's comments.
+// maxListedRareRequests is the maximum number of omitted rare requests that are
+// listed in a policy's comments.
 const maxListedRareRequests = 20
 
 func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {

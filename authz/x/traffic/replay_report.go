@@ -9,20 +9,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A Report summarizes the decisions that policies would make for the requests
-// in a log.
+// A ReplayReport summarizes the decisions that policies would make for the
+// requests in a log.
 type ReplayReport struct {
-	// Allowed, Denied and Unknown count the requests with each decision.
+	// AllowedCount, DeniedCount and UnknownCount count the requests with each
+	// decision.
 	AllowedCount int `json:"allowed"`
 	DeniedCount  int `json:"denied"`
 	UnknownCount int `json:"unknown"`
 	// Groups lists the denied requests and those with an unknown decision or,
 	// if two sets of policies are compared, the requests whose decision
-	// changes. After [Report.SortGroups], the most frequent group is first.
+	// changes. After [ReplayReport.SortGroups], the most frequent group is
+	// first.
 	Groups []*RequestGroup `json:"groups"`
-	// AllowedBy counts the allowed requests by deciding rule. The key "" counts
-	// requests to which no policy applies, or that are allowed only because no
-	// DENY policy matches.
+	// AllowedCountByRule counts the allowed requests by deciding rule. The key
+	// "" counts requests to which no policy applies, or that are allowed only
+	// because no DENY policy matches.
 	AllowedCountByRule map[string]int `json:"allowedBy"`
 	// UngroupedCount counts the requests that are not in Groups because the
 	// limit of 1,000 groups was reached.
@@ -31,8 +33,8 @@ type ReplayReport struct {
 	groupsByKey map[requestGroupKey]*RequestGroup
 }
 
-// A Group is a set of similar requests from one client that all have the same
-// decision.
+// A RequestGroup is a set of similar requests from one client that all have the
+// same decision.
 type RequestGroup struct {
 	requestGroupKey
 	Count int `json:"count"`
@@ -50,7 +52,8 @@ type RequestGroup struct {
 }
 
 type requestGroupKey struct {
-	// Before is the decision of the previous policies if two sets are compared.
+	// PreviousDecision is the decision of the previous policies if two sets are
+	// compared.
 	PreviousDecision Decision `json:"before,omitempty"`
 	Decision         Decision `json:"verdict"`
 	// Client is the client's identity. It is "nobody" for a client without an
@@ -69,8 +72,8 @@ type requestGroupKey struct {
 
 const maxRequestGroups = 1000
 
-// Add counts the entry e, whose result is a. If two sets of policies are
-// compared, before is the result under the previous set. Otherwise it is nil.
+// Add counts the log entry e with its replay result a. If two sets of policies
+// are compared, previous is the result under the old set. Otherwise it is nil.
 func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) {
 	switch a.Decision {
 	case Allowed:

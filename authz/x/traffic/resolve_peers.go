@@ -45,7 +45,7 @@ func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 }
 
 // Target returns the object whose policies apply to e. This is normally the
-// result of [Entry.Destination], but it is the workload if the metrics show
+// result of [LogEntry.Destination], but it is the workload if the metrics show
 // that the call did not pass through its Service's waypoint.
 func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	o, ok := e.Destination(set)
@@ -59,15 +59,15 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	return o, ok
 }
 
-// IsFrom reports whether the client has the given identity.
+// HasClientIdentity reports whether the client has the given identity.
 func (e *LogEntry) HasClientIdentity(principal string) bool {
 	return e.KnownFields&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
 }
 
-// requestCount returns the number of requests that e represents.
+// effectiveRequestCount returns the number of requests that e represents.
 func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
 
-// IdentityByAddressNote is the warning to show if [Entry.ResolveIdentity]
+// IdentityByAddressNote is the warning to show if [LogEntry.ResolveIdentity]
 // supplied an identity.
 const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address " +
 	"can result in the wrong identity"

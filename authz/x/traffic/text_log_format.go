@@ -41,8 +41,8 @@ const (
 		`%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% "%REQ(X-FORWARDED-FOR)%" "%REQ(USER-AGENT)%" "%REQ(X-REQUEST-ID)%" "%REQ(:AUTHORITY)%" "%UPSTREAM_HOST%"`
 )
 
-// A Format is a parsed text access log format that can be used to parse log
-// lines.
+// A TextLogFormat is a parsed text access log format that can be used to parse
+// log lines.
 type TextLogFormat struct {
 	literals        []string // before each field, and after the last
 	fields          []logField
@@ -58,7 +58,7 @@ type TextLogFormat struct {
 	needsRegexpParsing bool // separators are never sufficient
 }
 
-// operatorPattern matches an Envoy command operator, or %% for a literal
+// commandOperatorPattern matches an Envoy command operator, or %% for a literal
 // percent sign. An operator's argument may contain parentheses and percent
 // signs.
 var commandOperatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)

@@ -11,13 +11,13 @@ import (
 
 const anyTextExpr = `.*?`
 
-// spacedOperatorPattern matches the names of operators whose values may contain
-// spaces.
+// operatorWithSpacesPattern matches the names of operators whose values may
+// contain spaces.
 var operatorWithSpacesPattern = regexp.MustCompile(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
-// fieldExpr returns a regular expression for the values of the named operator,
-// which represents field.
+// fieldValueRegexp returns a regular expression for the values of the named
+// operator, which represents field.
 func fieldValueRegexp(field logField, name string) string {
 	switch field {
 	case fieldMethod:

@@ -11,10 +11,10 @@ import (
 )
 
 // assumeUnknownAttributes rewrites policies for requests of which only the
-// attributes in has are known. Each condition on another attribute is assumed
-// to match if unknownMatches returns true for the policy's action, and not to
-// match otherwise. The function also returns the unknown attributes that the
-// policies refer to.
+// attributes in knownFields are known. Each condition on another attribute is
+// assumed to match if unknownMatches returns true for the policy's action, and
+// not to match otherwise. The function also returns the unknown attributes that
+// the policies refer to.
 //
 // Rules keep their indexes, so that decisions name the rule in the original
 // file.
@@ -80,8 +80,8 @@ type unknownAttributeResolver struct {
 	assumeAgainstRequest       bool
 }
 
-// shouldDrop reports whether a condition on the attribute f must be removed
-// because the log does not contain f. It also records an unknown f in
+// shouldDropCondition reports whether a condition on the attribute f must be
+// removed because the log does not contain f. It also records an unknown f in
 // a.missingFields.
 func (a *unknownAttributeResolver) shouldDropCondition(f AttributeSet) bool {
 	if a.knownFields&f != 0 {

@@ -58,7 +58,7 @@ func parseLogfmt(text string) map[string]any {
 	return values
 }
 
-// readZtunnelConnection calls each for a connection that ztunnel logged. The
+// readZtunnelConnection calls onEntry for a connection that ztunnel logged. The
 // ztunnels on both nodes log every connection. Only the server's "inbound" line
 // is used, because policies are evaluated there.
 func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry func(*LogEntry)) int {

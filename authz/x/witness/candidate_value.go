@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A candidate is a value to try for one dimension. Most dimensions use the text
-// field. Tokens, claims and metadata can use the other fields.
+// A candidateValue is a value to try for one request attribute. Most attributes
+// use the text field. Tokens, claims and metadata can use the other fields.
 type candidateValue struct {
 	text            string
 	absent          bool
@@ -31,8 +31,8 @@ func stringCandidates(list ...string) []candidateValue {
 	return out
 }
 
-// dedupeCandidates returns list without duplicates, with the id of each
-// candidate set.
+// dedupeCandidates returns the given candidate values without duplicates, and
+// sets the dedupeKey of each.
 func dedupeCandidates(list []candidateValue) []candidateValue {
 	seen := map[string]bool{}
 	var out []candidateValue
@@ -45,8 +45,8 @@ func dedupeCandidates(list []candidateValue) []candidateValue {
 	return out
 }
 
-// setDimension sets dimension d of q to v. It copies the maps and slices that
-// it changes, so that queries never share mutable state.
+// setQueryAttribute sets dimension d of q to v. It copies the maps and slices
+// that it changes, so that queries never share mutable state.
 func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue) {
 	switch d.Kind {
 	case dnf.Source:

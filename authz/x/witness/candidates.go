@@ -77,8 +77,8 @@ func constraintValues(constraints []dnf.Constraint) []string {
 	return out
 }
 
-// patternCandidates returns strings that match the patterns in the given
-// constraints, followed by strings that narrowly miss them. If forms is
+// patternCandidates returns strings that match the patterns in constraints,
+// followed by strings that narrowly miss those patterns. If extraVariants is
 // non-nil, it supplies further variants that are specific to the attribute.
 func patternCandidates(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
 	all := constraintValues(constraints)
@@ -103,8 +103,8 @@ func patternCandidates(constraints []dnf.Constraint, extraVariants func(string) 
 	return stringCandidates(append(plain, edges...)...)
 }
 
-// maxAffixes limits the number of prefixes and of suffixes that are combined
-// with each other.
+// maxPrefixesAndSuffixes limits the number of prefixes and of suffixes that are
+// combined with each other.
 const maxPrefixesAndSuffixes = 20
 
 // prefixesAndSuffixes returns the literal parts of the prefix patterns and of
@@ -143,7 +143,7 @@ func matchingStrings(c string) []string {
 	return []string{c}
 }
 
-// nearMisses returns variants of s with one character added or removed at
+// nearMissStrings returns variants of s with one character added or removed at
 // either end, and with different case.
 func nearMissStrings(s string) []string {
 	if s == "" {

@@ -7,11 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxContexts limits the number of ALLOW alternatives with which an alternative
-// of another action is combined before its boundary values are tried. The
-// combination is needed because a DENY rule only has a visible effect on
-// requests that are otherwise allowed. All pairs are combined later, without
-// boundary values.
+// maxAllowCombinations limits the number of ALLOW alternatives with which an
+// alternative of another action is combined before its boundary values are
+// tried. The combination is needed because a DENY rule only has a visible
+// effect on requests that are otherwise allowed. All pairs are combined later,
+// without boundary values.
 const maxAllowCombinations = 8
 
 // maxMatchChecks limits the number of times that a request is matched against
@@ -19,10 +19,12 @@ const maxAllowCombinations = 8
 // within seconds.
 const maxMatchChecks = 1_500_000
 
-// pairCost is the cost of combining two alternatives, measured in match checks.
+// matchChecksPerPair is the cost of combining two alternatives, measured in
+// match checks.
 const matchChecksPerPair = 10
 
-// generate generates the requests, starting with the most important ones.
+// generateQueries adds the witness requests to the search's result, starting
+// with the most important ones.
 func (s *querySearch) generateQueries() {
 	s.addQuery(s.defaultQuery)
 	baseQueries := make([][]query.Query, len(s.alternatives))
@@ -62,8 +64,8 @@ func (s *querySearch) generateQueries() {
 	s.addCrossRuleQueries(baseQueries)
 }
 
-// queryMatchingAll returns a query that matches all of parts. It returns false
-// if it cannot find one.
+// queryMatchingAll returns a query that matches all of the given rule
+// alternatives. It returns false if it cannot find such a query.
 func (s *querySearch) queryMatchingAll(parts ...*compiledAlternative) (query.Query, bool) {
 	q := s.defaultQuery
 	for _, p := range parts {
@@ -78,8 +80,9 @@ func (s *querySearch) queryMatchingAll(parts ...*compiledAlternative) (query.Que
 	return q, true
 }
 
-// commonValues returns the candidate values of dimension d that all of parts
-// accept. It also returns nil if none of parts constrains d.
+// valuesAcceptedByAll returns the candidate values of the request attribute d
+// that all of the given rule alternatives accept. It returns nil if there are
+// no such values or if no alternative constrains d.
 func (s *querySearch) valuesAcceptedByAll(d dnf.RequestAttribute, parts []*compiledAlternative) []candidateValue {
 	var out []candidateValue
 	for i, p := range parts {
@@ -102,7 +105,7 @@ func (s *querySearch) valuesAcceptedByAll(d dnf.RequestAttribute, parts []*compi
 	return out
 }
 
-// contextQueries returns queries that match p and from which variations are
+// baseQueriesFor returns queries that match p and from which variations are
 // derived. The last one is always base.
 //
 // If p is an ALLOW alternative, the result also has a query that no other
@@ -140,9 +143,10 @@ func (p *compiledAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// avoidMatches modifies q so that it matches no alternative for which against
-// returns true, while it still matches those in keep. Each change can make
-// another alternative match, so it stops after a few rounds and returns false.
+// avoidMatches modifies the query q so that it matches no rule alternative for
+// which shouldAvoid returns true, but still matches the alternatives listed in
+// the argument keep. Each change can make another alternative match, so
+// avoidMatches returns false if it has not succeeded after a few rounds.
 func (s *querySearch) avoidMatches(
 	q query.Query, keep []*compiledAlternative, shouldAvoid func(*compiledAlternative) bool,
 ) (query.Query, bool) {
@@ -165,7 +169,7 @@ func (s *querySearch) avoidMatches(
 	return q, false
 }
 
-// chargeMatchCheck counts one match check. It returns false if the limit
+// countMatchCheck counts one match check. It returns false if the limit
 // maxMatchChecks has been reached.
 func (s *querySearch) countMatchCheck() bool {
 	if s.matchCheckCount >= maxMatchChecks {
@@ -176,9 +180,9 @@ func (s *querySearch) countMatchCheck() bool {
 	return true
 }
 
-// breakMatch changes one dimension of q so that q no longer matches o but still
-// matches the alternatives in keep. It does nothing if no single change
-// achieves that.
+// mutateToAvoidMatch changes one dimension of q so that q no longer matches o
+// but still matches the alternatives in keep. It does nothing if no single
+// change achieves that.
 func (s *querySearch) mutateToAvoidMatch(q *query.Query, o *compiledAlternative, keep []*compiledAlternative) {
 	for _, x := range o.attributeMatchers {
 		values := s.valuesAcceptedByAll(x.attribute, keep)
@@ -215,8 +219,8 @@ func isAlternativeIn(p *compiledAlternative, list []*compiledAlternative) bool {
 	return false
 }
 
-// isolateClauses adds, for each clause of p, variations of contexts with a
-// value that fails only that clause.
+// addClauseFailureQueries adds, for each values or notValues list of the rule
+// alternative p, variations of baseQueries that fail only that list.
 func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
@@ -243,8 +247,9 @@ func (s *querySearch) failsOnlyClause(x *attributeMatcher, clause int, v candida
 	return true
 }
 
-// addVariations adds a copy of each of queries for each of values, with
-// dimension d set to that value.
+// addQueryVariations adds one query to the result for each combination of a
+// given query and a given value. The added query is a copy whose request
+// attribute d is set to the value.
 func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAttribute, values []candidateValue) {
 	for _, q := range queries {
 		for _, v := range values {
@@ -257,8 +262,8 @@ func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAtt
 	}
 }
 
-// addPairQueries adds a query for every pair of alternatives that one request
-// can match.
+// addAlternativePairQueries adds a query for every pair of alternatives that
+// one request can match.
 func (s *querySearch) addAlternativePairQueries() {
 	for i, p := range s.alternatives {
 		for _, o := range s.alternatives[:i] {
@@ -280,8 +285,8 @@ func (s *querySearch) addAlternativePairQueries() {
 	}
 }
 
-// addForeignConstants tries the constants of all alternatives in the first
-// context query of each alternative.
+// addCrossRuleQueries adds variations of the first base query of each rule
+// alternative, using the values that appear in any alternative.
 func (s *querySearch) addCrossRuleQueries(baseQueries [][]query.Query) {
 	for _, d := range s.constrainedAttributes {
 		if len(s.result.Queries) >= s.options.Limit {

@@ -7,16 +7,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// An identity is a SPIFFE ID in Istio's format.
+// A spiffeIdentity is a SPIFFE ID in Istio's format.
 type spiffeIdentity struct{ trustDomain, namespace, serviceAccount string }
 
 func (i spiffeIdentity) String() string {
 	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.serviceAccount
 }
 
-// maxIdentityParts limits the number of trust domains, namespaces and service
-// accounts that are combined with each other. Policies with more of them have
-// further alternatives, each of which is tried with its own constants.
+// maxIdentityPartValues limits the number of trust domains, namespaces and
+// service accounts that are combined with each other. Policies with more of
+// them have further alternatives, each of which is tried with its own
+// constants.
 const maxIdentityPartValues = 6
 
 // identityCandidates returns the client identities to try: the principals in
@@ -86,8 +87,8 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 	return append(out, candidateValue{absent: true}) // no identity
 }
 
-// namedValues returns each value of the given constraints together with the
-// name of its constraint, with the positive values first.
+// constraintNamesAndValues returns each value of the given constraints together
+// with the name of its constraint, with the positive values first.
 func constraintNamesAndValues(constraints []dnf.Constraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range constraints {

@@ -12,13 +12,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A search holds the state of one call to [Generate].
+// A querySearch holds the state of one call to [Generate].
 type querySearch struct {
 	options      Options
 	alternatives []*compiledAlternative
 	defaultQuery query.Query
-	// dimensions lists the dimensions that any alternative constrains. The map
-	// constraints holds all constraints on each of them.
+	// constrainedAttributes lists the dimensions that any alternative
+	// constrains. The map constraints holds all constraints on each of them.
 	constrainedAttributes []dnf.RequestAttribute
 	constraints           map[dnf.RequestAttribute][]dnf.Constraint
 
@@ -28,20 +28,21 @@ type querySearch struct {
 	matchCheckCount     int // see maxMatchChecks
 }
 
-// maxAttemptsFactor, multiplied by Options.Limit, limits the number of queries
-// that are considered. Combinations of many alternatives produce the same
-// queries repeatedly.
+// maxAttemptsPerQuery, multiplied by Options.Limit, limits the number of
+// queries that are considered. Combinations of many alternatives produce the
+// same queries repeatedly.
 const maxAttemptsPerQuery = 3
 
-// A compiledAlternative is an alternative with its compiled matchers.
+// A compiledAlternative is one alternative of a policy rule in disjunctive
+// normal form, together with its compiled matchers.
 type compiledAlternative struct {
 	dnf.RuleAlternative
 	matcher           dnf.Matcher
 	attributeMatchers []*attributeMatcher
 }
 
-// A dimensionMatcher holds the compiled constraints of an alternative on one
-// dimension.
+// An attributeMatcher holds the compiled constraints that one rule alternative
+// places on one request attribute (a [dnf.RequestAttribute]).
 type attributeMatcher struct {
 	attribute             dnf.RequestAttribute
 	matcher               dnf.Matcher
@@ -49,7 +50,7 @@ type attributeMatcher struct {
 	candidateValues       []candidateValue // derived from the constraints' constants
 	acceptedValues        []candidateValue // the candidates that match
 	positiveValueCount    int              // number of positive values
-	acceptedByCandidateID map[string]bool  // match results by candidate.id
+	acceptedByCandidateID map[string]bool  // match results by candidateValue.dedupeKey
 }
 
 func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch, error) {
@@ -113,8 +114,8 @@ func (s *querySearch) trustDomain() string {
 	return "cluster.local"
 }
 
-// setDefaults initializes s.defaults from the options, generating a value for
-// each constrained dimension that needs one.
+// setDefaults initializes s.defaultQuery from the options. It generates a value
+// for each constrained request attribute that needs one.
 func (s *querySearch) setDefaults() {
 	q := s.options.Defaults
 	q.TCP = s.options.Target.TCP
@@ -195,8 +196,8 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 	return nil
 }
 
-// candidates returns the values to try for dimension d, restricted to the ports
-// and issuers that the options permit.
+// candidatesForDimension returns the values to try for dimension d, restricted
+// to the ports and issuers that the options permit.
 func (s *querySearch) candidatesForDimension(d dnf.RequestAttribute, constraints []dnf.Constraint) []candidateValue {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
 		var out []candidateValue
@@ -222,8 +223,8 @@ func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v cand
 	return s.queryMatches(m, &q)
 }
 
-// accepts reports whether v satisfies all constraints of x. The result is
-// cached.
+// acceptsCandidate reports whether v satisfies all constraints of x. The result
+// is cached.
 func (s *querySearch) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
 	ok, known := x.acceptedByCandidateID[v.dedupeKey]
 	if !known {
@@ -238,7 +239,8 @@ func (s *querySearch) queryMatches(m dnf.Matcher, q *query.Query) bool {
 	return err == nil && m.Match(r)
 }
 
-// matcherFor returns p's constraints on dimension d, or nil if it has none.
+// matcherForAttribute returns p's constraints on dimension d, or nil if it has
+// none.
 func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
 	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
 	if i < 0 {

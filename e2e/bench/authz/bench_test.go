@@ -54,7 +54,8 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 // once.
 var cachedExactMatchRBAC = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
-// BenchmarkTarget measures the operations that [Targets] sets limits for.
+// BenchmarkTarget measures the operations that [PerformanceTargets] sets limits
+// for.
 func BenchmarkTarget(b *testing.B) {
 	exactRules, match := cachedExactMatchRBAC()
 	for _, c := range []struct {
@@ -96,7 +97,7 @@ func BenchmarkTarget(b *testing.B) {
 	})
 }
 
-// runMeasured calls run in the benchmark loop and reports the CPU time,
+// runWithCPUTime calls run in the benchmark loop and reports the CPU time,
 // including garbage collection, in addition to the wall-clock time. CPU time is
 // comparable with Envoy's result and is less affected by other processes.
 func runWithCPUTime(b *testing.B, run func()) {

@@ -21,8 +21,8 @@ type Decider interface {
 	Decide(r Request) (allowed bool, err error)
 }
 
-// Engines maps the name of each engine to a function that builds its Decider
-// from a set of rules.
+// EngineConstructors maps the name of each engine to a function that builds its
+// Decider from a set of rules.
 var EngineConstructors = map[string]func([]Rule) (Decider, error){
 	"gowaypoint": newAuthzEngine,
 	"cedar-go":   newCedar,

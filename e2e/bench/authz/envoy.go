@@ -25,8 +25,8 @@ import (
 // copies it into filter state, where a waypoint keeps the principal.
 const principalHeader = "x-principal"
 
-// loadConnections is the number of connections needed to keep one Envoy worker
-// busy.
+// loadConnectionCount is the number of connections needed to keep one Envoy
+// worker busy.
 const loadConnectionCount = 8
 
 // Envoy is a running Envoy process with one listener for each policy count,
@@ -130,7 +130,7 @@ func (e *Envoy) Decide(n int, r Request) (bool, error) {
 	return c.roundTrip()
 }
 
-// Cost is the CPU time that Envoy used for a number of requests.
+// CPUCost is the CPU time that Envoy used for a number of requests.
 type CPUCost struct {
 	Requests int64
 	CPU      time.Duration // user and system time of the process
@@ -139,9 +139,9 @@ type CPUCost struct {
 // PerRequest returns the average CPU time per request.
 func (c CPUCost) PerRequest() time.Duration { return c.CPU / time.Duration(max(c.Requests, 1)) }
 
-// Measure sends [MatchingRequest] to the listener with n policies in a closed
-// loop and returns the cost during window. It first warms up for a fifth of
-// window.
+// Measure sends [MatchingRequest] in a closed loop to the listener with n
+// policies, and returns the CPU time that Envoy used over the duration window.
+// It first warms up for a fifth of that duration.
 func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCost, error) {
 	var requests atomic.Int64
 	var stop atomic.Bool

@@ -40,7 +40,7 @@ const (
 	cpuSecondsUnit = "cpu-sec/op"
 )
 
-// A Target is an upper limit for one benchmark result.
+// A PerformanceTarget is an upper limit for one benchmark result.
 type PerformanceTarget struct {
 	Description     string
 	Benchmark, Unit string
@@ -48,10 +48,11 @@ type PerformanceTarget struct {
 	LimitLabel      string  // Limit as shown in the report
 }
 
-// Targets lists the performance targets of the policy library. The last target
-// limits the difference between two benchmarks, whose names are joined by "-".
-// Compilation uses several CPUs, so its result is the lower of wall-clock time
-// and total CPU time, which excludes delays caused by other processes.
+// PerformanceTargets lists the performance targets of the policy library. The
+// last target limits the difference between two benchmarks, whose names are
+// joined by "-". Compilation uses several CPUs, so its result is the lower of
+// wall-clock time and total CPU time, which excludes delays caused by other
+// processes.
 var PerformanceTargets = []PerformanceTarget{
 	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},
@@ -68,7 +69,7 @@ var PerformanceTargets = []PerformanceTarget{
 		"at most 1 µs more"},
 }
 
-// A Result is a [Target] together with its measured value.
+// A TargetResult is a [PerformanceTarget] together with its measured value.
 type TargetResult struct {
 	PerformanceTarget
 	MeasuredValue float64
@@ -113,8 +114,8 @@ func median[T float64 | time.Duration](values []T) T {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// Check compares the measurements with the targets. It returns an error if a
-// benchmark is missing, because its target could not be checked.
+// CheckTargets compares the measurements with the targets. It returns an error
+// if a benchmark is missing, because its target could not be checked.
 func (r *Report) CheckTargets() ([]TargetResult, error) {
 	medians, err := r.Medians()
 	if err != nil {
@@ -251,8 +252,8 @@ func formatRatio(ratio float64) string {
 	return strconv.FormatFloat(ratio, 'g', 2, 64)
 }
 
-// envoySeconds returns Envoy's median CPU time per request with n policies, in
-// seconds.
+// envoyCPUSecondsPerRequest returns Envoy's median CPU time per request with n
+// policies, in seconds.
 func (r *Report) envoyCPUSecondsPerRequest(n int) float64 {
 	var rounds []time.Duration
 	for _, c := range r.EnvoyCosts[n] {

@@ -14,11 +14,11 @@ import (
 var PolicyCounts = []int{1, 1_000, 10_000}
 
 // A Rule is a policy that all engines can express. It allows Principal to use
-// Method on paths that begin with Prefix.
+// Method on paths that begin with PathPrefix.
 type Rule struct{ Name, Method, PathPrefix, Principal string }
 
-// Rules returns n policies. Engines that evaluate policies sequentially do so
-// in name order, and the policy that allows [MatchingRequest] sorts last.
+// GenerateRules returns n policies. Engines that evaluate policies sequentially
+// do so in name order, and the policy that allows [MatchingRequest] sorts last.
 func GenerateRules(n int) []Rule {
 	rules := make([]Rule, 0, n)
 	for i := range n {
@@ -40,7 +40,7 @@ type Request struct{ Method, Path, Principal string }
 var MatchingRequest = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // ExpectedDecisions returns a set of requests and, for each, whether every
-// engine must allow it under Rules(n).
+// engine must allow it under GenerateRules(n).
 func ExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
@@ -59,8 +59,8 @@ func ExpectedDecisions(n int) map[Request]bool {
 	}
 }
 
-// RBAC returns rules as an Envoy RBAC configuration, in the form that istiod
-// sends.
+// RulesToRBAC returns rules as an Envoy RBAC configuration, in the form that
+// istiod sends.
 func RulesToRBAC(rules []Rule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
@@ -74,9 +74,10 @@ func RulesToRBAC(rules []Rule) *rbacv3.RBAC {
 	return out
 }
 
-// ExactMatchRBAC returns the policy set used by [Targets]: n policies of ten
-// rules each, with a distinct exact path for each rule and a distinct principal
-// for each policy. It also returns a request that the set allows.
+// ExactMatchRBAC returns the policy set used by [PerformanceTargets]: n
+// policies of ten rules each, with a distinct exact path for each rule and a
+// distinct principal for each policy. It also returns a request that the set
+// allows.
 func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	rules = &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, 10*n)}
 	for i := range n {

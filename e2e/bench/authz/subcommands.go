@@ -15,9 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// DirSizes lists the policy counts of the manifest directories that "waypoint
-// authz" is run on. The second is ten times the first, so that quadratic growth
-// would be visible.
+// ManifestDirPolicyCounts lists the policy counts of the manifest directories
+// that "waypoint authz" is run on. The second is ten times the first, so that
+// quadratic growth would be visible.
 var ManifestDirPolicyCounts = []int{2_000, 20_000}
 
 // A Subcommand is a subcommand of "waypoint authz" with its arguments and time
@@ -28,7 +28,8 @@ type Subcommand struct {
 	// placeholders: DIR is the manifest directory, NEW is a copy with one
 	// policy changed, CASES is a file of test cases, and LOG is an access log.
 	Args []string
-	// TimeLimits holds the maximum run time for each of DirSizes.
+	// TimeLimits holds the maximum run time for each of
+	// ManifestDirPolicyCounts.
 	TimeLimits [2]time.Duration
 	// ExitCode is the expected exit status. It confirms that the subcommand
 	// produced the expected findings.
@@ -65,7 +66,7 @@ cases:
 `
 )
 
-// CommandUsage is the time and memory used by one run of a subcommand.
+// CommandResourceUsage is the time and memory used by one run of a subcommand.
 type CommandResourceUsage struct {
 	Wall, CPU  time.Duration // CPU is summed over all cores
 	PeakMemory int64         // peak resident bytes

@@ -36,7 +36,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// BodyLength is the length of the default response body, in bytes.
+// DefaultBodyLength is the length of the default response body, in bytes.
 const DefaultBodyLength = 500
 
 // H2Options returns the HTTP/2 options that ztunnel's HBONE server was observed
@@ -203,8 +203,8 @@ func responseHeader(length int64) []byte {
 }
 
 // respond sends the response to a request whose header block has been read.
-// rest holds the bytes received after the header block, and read is the number
-// of those bytes that belonged to the request body.
+// extraBytes holds the bytes received after the header block. respond returns
+// the number of those bytes that belonged to the request body.
 func (s *Server) respond(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
 	s.requestCount.Add(1)
 	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {

@@ -20,7 +20,8 @@ func EchoMessage() []byte {
 func isEchoMessage(buffered []byte) bool { return len(buffered) > 0 && buffered[0] == 0 }
 
 // echo writes back everything it receives on st, starting with the bytes in
-// read. It counts each complete message as one request.
+// buffered, which have already been read. It counts each complete message as
+// one request.
 func (s *Server) echo(st *h2.Stream, buffered []byte) {
 	buf := make([]byte, 16<<10)
 	n, total := copy(buf, buffered), 0

@@ -10,9 +10,9 @@ import (
 
 var contentLengthPrefix = []byte("\r\ncontent-length:")
 
-// serveUpload discards the request body and sends the default response. rest
-// holds the bytes received after the header block, and read is the number of
-// those bytes that belonged to the body.
+// serveUpload discards the request body and sends the default response.
+// extraBytes holds the bytes received after the header block. serveUpload
+// returns the number of those bytes that belonged to the body.
 func (s *Server) serveUpload(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
 	n, err := parseContentLength(request)
 	if err != nil {

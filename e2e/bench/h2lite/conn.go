@@ -73,7 +73,7 @@ type Conn struct {
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
-// until [Conn.Flush] or [Conn.Step] is called.
+// until [Conn.Flush] or [Conn.ReadAndHandleFrames] is called.
 func NewClient(rw io.ReadWriter) *Conn {
 	c := newConn(rw)
 	c.writeBuf = append(c.writeBuf, Preface...)
@@ -81,8 +81,8 @@ func NewClient(rw io.ReadWriter) *Conn {
 	return c
 }
 
-// NewServer returns the server side of a connection over rw. read holds any
-// bytes that have already been read from rw, and may be nil.
+// NewServer returns the server side of a connection over rw. The argument read
+// holds any bytes that have already been read from rw, and may be nil.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
 	c.pendingPreface = Preface
@@ -181,9 +181,9 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// Step flushes the queued frames, reads at most once, passes the complete
-// frames to h, and flushes the frames that h queued. It returns io.EOF if the
-// peer closed the connection between frames.
+// ReadAndHandleFrames flushes the queued frames, reads at most once, passes the
+// complete frames to h, and flushes the frames that h queued. It returns io.EOF
+// if the peer closed the connection between frames.
 func (c *Conn) ReadAndHandleFrames(h Handler) error {
 	if err := c.Flush(); err != nil {
 		return err
@@ -299,8 +299,8 @@ func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) err
 	return h.OnHeaders(stream, c.decodedHeaders, flags&flagEndStream != 0)
 }
 
-// unpad returns the frame payload p without its padding and without the skip
-// bytes that precede the content.
+// stripFramePadding returns the frame payload p without its padding and without
+// the skip bytes that precede the content.
 func stripFramePadding(flags byte, p []byte, skip int) ([]byte, error) {
 	pad := 0
 	if flags&flagPadded != 0 && len(p) > 0 {

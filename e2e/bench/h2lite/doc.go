@@ -3,12 +3,12 @@
 // the two share a CPU, and the remaining capacity limits the load that can be
 // offered to the proxy.
 //
-// A single goroutine drives a connection and all of its streams. [Conn.Step]
-// reads once, passes every complete frame to a [Handler], and sends the frames
-// that the handler queued in one write. Headers are encoded once for all
-// connections ([EncodeHeaders]), with the same result as an ordinary HPACK
-// encoder: the first block on a connection fills the dynamic table, and later
-// blocks refer to it.
+// A single goroutine drives a connection and all of its streams.
+// [Conn.ReadAndHandleFrames] reads once, passes every complete frame to a
+// [Handler], and sends the frames that the handler queued in one write. Headers
+// are encoded once for all connections ([EncodeHeaders]), with the same result
+// as an ordinary HPACK encoder: the first block on a connection fills the
+// dynamic table, and later blocks refer to it.
 //
 // This is not a general-purpose implementation. A header block must fit in one
 // frame, and a message must fit in a stream's initial window. A reset, a GOAWAY

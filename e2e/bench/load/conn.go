@@ -33,10 +33,10 @@ type Target struct {
 	Authority string      // CONNECT authority (VIP:port)
 	LocalAddr net.Addr    // source address; nil means any
 	Host      string      // Host header of the requests
-	// CreditWhenRead makes the client grant flow-control credit only after the
-	// application has read a third of the window, as ztunnel does, and not as
-	// soon as data arrives. Unread streams then use up the connection window.
-	// This mode uses package hbonepeer and costs the client more CPU.
+	// GrantWindowOnRead makes the client grant flow-control credit only after
+	// the application has read a third of the window, as ztunnel does, and not
+	// as soon as data arrives. Unread streams then use up the connection
+	// window. This mode uses package hbonepeer and costs the client more CPU.
 	GrantWindowOnRead bool
 }
 
@@ -53,7 +53,7 @@ func h2Options() h2.Options {
 type Conn struct {
 	target   Target
 	h2       *h2.Conn
-	peerConn *hbonepeer.Conn // replaces h2 if CreditWhenRead is set
+	peerConn *hbonepeer.Conn // replaces h2 if GrantWindowOnRead is set
 }
 
 // Dial opens an HBONE connection to the proxy.
@@ -146,13 +146,13 @@ type Request struct {
 	// WantBody is the expected response body. If it is nil, only the length is
 	// checked.
 	WantBody []byte
-	// ReadRate limits how fast the response body is read, in bytes per second.
-	// Zero means no limit.
+	// ReadBytesPerSecond limits how fast the response body is read, in bytes
+	// per second. Zero means no limit.
 	ReadBytesPerSecond int64
 }
 
-// Get returns a GET request for path that expects status 200 and a body of
-// length bytes.
+// NewGetRequest returns a GET request for path that expects status 200 and a
+// body of length bytes.
 func (t Target) NewGetRequest(path string, length int64) *Request {
 	return t.newRequest("GET", path, 200, length, nil)
 }
@@ -160,20 +160,20 @@ func (t Target) NewGetRequest(path string, length int64) *Request {
 // deniedBody is the body of Envoy's response to a request that a policy denies.
 const deniedBody = "RBAC: access denied"
 
-// DeniedPost returns a POST request for path that expects Envoy's response to
-// an RBAC denial.
+// NewDeniedPostRequest returns a POST request for path that expects Envoy's
+// response to an RBAC denial.
 func (t Target) NewDeniedPostRequest(path string) *Request {
 	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
-// DeniedGet returns a GET request for path that expects Envoy's response to an
-// RBAC denial.
+// NewDeniedGetRequest returns a GET request for path that expects Envoy's
+// response to an RBAC denial.
 func (t Target) NewDeniedGetRequest(path string) *Request {
 	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
-// Upload returns a POST request with a body of size bytes that expects the
-// backend's default response.
+// NewUploadRequest returns a POST request with a body of size bytes that
+// expects the backend's default response.
 func (t Target) NewUploadRequest(size int64) *Request {
 	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
 		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
@@ -220,8 +220,8 @@ func (t *Tunnel) Do(r *Request) error {
 	return t.readBody(r, first)
 }
 
-// DoAndStall sends r and reads only the response headers, leaving the body
-// unread.
+// DoWithoutReadingBody sends r and reads only the response headers, leaving the
+// body unread.
 func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
 	_, err := t.sendAndReadHeaders(r)
 	return err
@@ -259,8 +259,8 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
 
-// readBody reads and checks the rest of the response body for r. first is the
-// part that has already been read.
+// readBody reads and checks the rest of the response body for r. The argument
+// first is the part of the body that has already been read.
 func (t *Tunnel) readBody(r *Request, first []byte) error {
 	if int64(len(first)) > r.WantLength {
 		return fmt.Errorf("%d bytes after the answer's end", int64(len(first))-r.WantLength)

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// A Link simulates a long network path to a server. It delays data by Delay and
-// limits its throughput to Rate. It is a relay within this process, so the TCP
-// connections on both sides are short and never need to probe the path's
-// capacity. A measurement over a Link therefore shows only how the proxy and
-// HTTP/2 flow control cope with the latency.
+// A DelayedLink simulates a long network path to a server. It delays data by
+// Delay and limits its throughput to Rate. It is a relay within this process,
+// so the TCP connections on both sides are short and never need to probe the
+// path's capacity. A measurement over a DelayedLink therefore shows only how
+// the proxy and HTTP/2 flow control cope with the latency.
 type DelayedLink struct {
 	Delay time.Duration // one-way delay
 	Rate  float64       // bytes per second in each direction
@@ -25,8 +25,9 @@ type DelayedLink struct {
 	goroutines sync.WaitGroup
 }
 
-// NewLink returns a Link that listens on addr and relays connections to the
-// server at the address to, until it is closed.
+// NewDelayedLink returns a DelayedLink that listens on addr and relays
+// connections to a server until it is closed. The argument to is the server's
+// address.
 func NewDelayedLink(addr, to string, delay time.Duration, rate float64) (*DelayedLink, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestLink verifies that a Link delivers data and EOF unchanged in both
+// TestLink verifies that a DelayedLink delivers data and EOF unchanged in both
 // directions, after the round-trip delay and no faster than its rate.
 func TestLink(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")

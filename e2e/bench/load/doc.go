@@ -17,7 +17,8 @@
 // The outer HTTP/2 connection uses the waypoint's own engine with ztunnel's
 // settings. Tests use package hbonepeer, which is as strict as ztunnel but
 // needs more CPU, and here that would take CPU away from the proxy under test.
-// Scenarios about flow control use it nevertheless ([Target.CreditWhenRead]).
+// Scenarios about flow control use it nevertheless
+// ([Target.GrantWindowOnRead]).
 //
 // A wrong status or length, a lost tunnel, or a request that takes longer than
 // [RequestTimeout] fails the run with an error. A failed run has no valid

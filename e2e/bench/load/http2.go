@@ -26,15 +26,15 @@ type HTTP2Request struct {
 	WantGRPCStatus string
 }
 
-// HTTP2Get is the HTTP/2 equivalent of [Target.Get].
+// HTTP2Get is the HTTP/2 equivalent of [Target.NewGetRequest].
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length,
 	}
 }
 
-// HTTP2Denied returns an HTTP/2 request that expects Envoy's response to an
-// RBAC denial.
+// NewDeniedHTTP2Request returns an HTTP/2 request that expects Envoy's response
+// to an RBAC denial.
 func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
@@ -42,9 +42,9 @@ func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	}
 }
 
-// UnaryCall returns a unary gRPC call to method. sent and received are the
-// sizes of the request message and the expected response message in bytes,
-// excluding the gRPC prefix.
+// UnaryCall returns a unary gRPC call to method. The arguments sent and
+// received are the sizes of the request message and the expected response
+// message in bytes, excluding the gRPC prefix.
 func (t Target) UnaryCall(method string, sent, received int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(sent),
@@ -177,9 +177,10 @@ func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	return nil
 }
 
-// OpenHTTP2Conns opens tunnels on all of conns, starts an HTTP/2 connection in
-// every tunnel and sends m on it once, a few at a time. The parameter each is
-// the number of tunnels per connection.
+// OpenHTTP2Conns opens tunnels on every HBONE connection in conns, starts an
+// HTTP/2 connection in every tunnel, and sends the request m on it once. It
+// sets up a few tunnels at a time. The argument each is the number of tunnels
+// per HBONE connection.
 func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Request) ([]*HTTP2Conn, error) {
 	return openClients(ctx, conns, each, func(t *Tunnel) (*HTTP2Conn, error) {
 		c := t.StartHTTP2()
@@ -187,9 +188,8 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Reques
 	})
 }
 
-// RunStreamLoop runs a closed loop of m on the HTTP/2 connections inners. The
-// parameter each is the number of streams that every connection keeps in
-// flight.
+// RunStreamLoop sends the request m in a closed loop on http2Conns. The
+// argument each is the number of streams that every connection keeps in flight.
 func RunStreamLoop(
 	ctx context.Context, http2Conns []*HTTP2Conn, each int, m *HTTP2Request, w MeasurementWindow,
 ) (*Result, error) {

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A Window defines the warm-up period and the measurement period of a run.
+// A MeasurementWindow defines the warm-up period and the measurement period of
+// a run.
 type MeasurementWindow struct {
 	Warmup   time.Duration // load time before the measurement
 	Duration time.Duration
@@ -20,7 +21,7 @@ type MeasurementWindow struct {
 	OnStart, OnEnd func()
 }
 
-// A Result holds the measurements taken during a [Window].
+// A Result holds the measurements taken during a [MeasurementWindow].
 type Result struct {
 	Requests uint64
 	Elapsed  time.Duration
@@ -37,7 +38,7 @@ type Distribution interface {
 	Quantile(q float64) time.Duration
 }
 
-// Rate returns the number of requests per second.
+// RequestsPerSecond returns the number of requests per second.
 func (r *Result) RequestsPerSecond() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
 
 const (
@@ -46,7 +47,7 @@ const (
 	phaseStopped
 )
 
-// runState is the state that the goroutines of one run share.
+// loadRun is the state that the goroutines of one run share.
 type loadRun struct {
 	phase         atomic.Int32
 	latency       Histogram
@@ -172,8 +173,8 @@ func closedLoop[C any](ctx context.Context, clients []C, w MeasurementWindow, do
 }
 
 // RunTunnelChurn runs a closed loop in which every request uses a new tunnel:
-// it sends CONNECT, sends r, and closes both directions. The parameter each is
-// the number of concurrent tunnels per connection.
+// it sends CONNECT, sends r, and closes both directions. It keeps
+// tunnelsPerConn tunnels open on each connection.
 func RunTunnelChurn(
 	ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request, w MeasurementWindow,
 ) (*Result, error) {
@@ -217,8 +218,8 @@ func RunConnectionChurn(
 	})
 }
 
-// RunOnce sends r once on every tunnel, concurrently, and reads the responses.
-// There is no warm-up, and w.Duration is used as a timeout.
+// RunOncePerTunnel sends r once on every tunnel, concurrently, and reads the
+// responses. There is no warm-up, and w.Duration is used as a timeout.
 func RunOncePerTunnel(ctx context.Context, tunnels []*Tunnel, r *Request, w MeasurementWindow) (*Result, error) {
 	run := newLoadRun()
 	run.phase.Store(phaseMeasuring)
@@ -275,8 +276,8 @@ func CloseAll(conns []*Conn) {
 // them.
 const setupConcurrency = 4
 
-// OpenTunnels opens tunnels on all of conns and sends r once on every tunnel, a
-// few at a time. The parameter each is the number of tunnels per connection.
+// OpenTunnels opens tunnelsPerConn tunnels on each connection in conns, a few
+// at a time, and sends r once on every tunnel.
 func OpenTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request) ([]*Tunnel, error) {
 	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
 }
@@ -287,9 +288,9 @@ func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, mes
 	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
 }
 
-// openClients opens tunnels on all of conns, a few at a time, and returns the
-// result of calling client on every tunnel. The parameter each is the number of
-// tunnels per connection.
+// openClients opens tunnelsPerConn tunnels on each connection in conns, a few
+// at a time. It calls the function client on every tunnel and returns the
+// results.
 func openClients[C any](
 	ctx context.Context, conns []*Conn, tunnelsPerConn int, client func(*Tunnel) (C, error),
 ) ([]C, error) {
@@ -317,12 +318,12 @@ func openClients[C any](
 	return all, err
 }
 
-// SendOnEach sends r once on every tunnel, a few at a time.
+// SendOnEachTunnel sends r once on every tunnel, a few at a time.
 func SendOnEachTunnel(ctx context.Context, tunnels []*Tunnel, r *Request) error {
 	return forEachConcurrently(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
 }
 
-// forEachLimited calls f for each item, with at most setupConcurrency
+// forEachConcurrently calls f for each item, with at most setupConcurrency
 // concurrent calls. It stops at the first error.
 func forEachConcurrently[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)

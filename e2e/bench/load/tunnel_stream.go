@@ -18,7 +18,7 @@ type tunnelStream interface {
 }
 
 // peerStream is the tunnelStream of a client that grants flow-control credit as
-// ztunnel does; see [Target.CreditWhenRead].
+// ztunnel does; see [Target.GrantWindowOnRead].
 type peerStream struct{ *hbonepeer.Stream }
 
 func (s peerStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }

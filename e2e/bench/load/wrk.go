@@ -30,7 +30,7 @@ type Wrk struct {
 	URL, Host      string
 	// MinBodyLength is the minimum length of each response body, in bytes.
 	MinBodyLength int64
-	// InNamespace, if non-nil, calls f in the network namespace where wrk
+	// RunInNamespace, if non-nil, calls f in the network namespace where wrk
 	// should run.
 	RunInNamespace func(f func() error) error
 }

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Lines counts the lines written to a pipe. It reads the pipe as a container
-// runtime reads the standard output of a process.
+// LineCounter counts the lines written to a pipe. It reads the pipe as a
+// container runtime reads the standard output of a process.
 type LineCounter struct {
 	pipeReader, pipeWriter *os.File
 	count                  atomic.Int64
@@ -18,10 +18,11 @@ type LineCounter struct {
 	initialOutput []byte
 }
 
-// maxPrefixBytes is how much of the initial output is kept for error messages.
+// maxInitialOutputBytes is how much of the initial output is kept for error
+// messages.
 const maxInitialOutputBytes = 8 << 10
 
-// NewLines creates a pipe and starts counting the lines written to it.
+// NewLineCounter creates a pipe and starts counting the lines written to it.
 func NewLineCounter() (*LineCounter, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -49,13 +50,13 @@ func (l *LineCounter) readLoop() {
 	}
 }
 
-// File returns the write end of the pipe, to be passed to a process.
+// PipeWriter returns the write end of the pipe, to be passed to a process.
 func (l *LineCounter) PipeWriter() *os.File { return l.pipeWriter }
 
 // Count returns the number of lines read so far.
 func (l *LineCounter) Count() int64 { return l.count.Load() }
 
-// Prefix returns the first 8 KiB of the output.
+// InitialOutput returns the first 8 KiB of the output.
 func (l *LineCounter) InitialOutput() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Spans is a Zipkin collector that counts the JSON spans posted to
+// SpanCounter is a Zipkin collector that counts the JSON spans posted to
 // /api/v2/spans.
 type SpanCounter struct {
 	server  *http.Server
@@ -22,7 +22,7 @@ type SpanCounter struct {
 
 var traceIDKey = []byte(`"traceId"`)
 
-// NewSpans starts a collector that listens on addr until it is closed.
+// NewSpanCounter starts a collector that listens on addr until it is closed.
 func NewSpanCounter(addr string) (*SpanCounter, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {

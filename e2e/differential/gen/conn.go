@@ -54,8 +54,8 @@ func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 	}
 }
 
-// Conn returns a random connection to the listener l, or to the TCP listener if
-// l is nil.
+// RandomConn returns a random connection to the listener l, or to the TCP
+// listener if l is nil.
 func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSpec {
 	c := &pair.ConnSpec{Listener: l}
 	if l != nil && l.UnixSocket {

@@ -1,9 +1,10 @@
 // Package gen generates the pairs of the differential test from a seed.
-// [Generator.RawSet] generates policy sets as RBAC protobufs with every kind of
-// matcher. [Generator.IstioSet] generates them from AuthorizationPolicy
-// objects, translated as istiod would. [Generator.Conn] generates connections.
-// [Generator.Requests] generates requests aimed at a set, using the constants
-// in its policies and small mutations of them.
+// [Generator.RawRBACSet] generates policy sets as RBAC protobufs with every
+// kind of matcher. [Generator.IstioPolicySet] generates them from
+// AuthorizationPolicy objects, translated as istiod would.
+// [Generator.RandomConn] generates connections. [Generator.RandomRequests]
+// generates requests aimed at a set, using the constants in its policies and
+// small mutations of them.
 //
 // The same seed always produces the same pairs.
 package gen

@@ -12,13 +12,13 @@ type Generator struct{ *rand.Rand }
 // one seed are independent of each other.
 func New(seed, stream uint64) Generator { return Generator{rand.New(rand.NewPCG(seed, stream))} }
 
-// oneIn returns true with probability 1/n.
+// chanceOneIn returns true with probability 1/n.
 func (w Generator) chanceOneIn(n int) bool { return w.IntN(n) == 0 }
 
 func pickRandom[T any](w Generator, from []T) T { return from[w.IntN(len(from))] }
 
-// randomSlice returns the results of between lo and hi calls to element,
-// inclusive.
+// randomSlice returns a slice of between lo and hi elements, inclusive. It
+// calls the function element to generate each one.
 func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 	all := make([]T, 0, hi)
 	for range lo + w.IntN(hi-lo+1) {
@@ -42,8 +42,8 @@ const (
 	numValueKinds
 )
 
-// vocabulary holds, for each kind, the values that generated policies and
-// requests are built from.
+// sampleValuesByKind holds, for each kind, the values that generated policies
+// and requests are built from.
 var sampleValuesByKind = [numValueKinds][]string{
 	kindHeaderValue: {
 		"a", "b", "ab", "admin", "Admin", "guest", "guest,admin", "a,b", "", "1", "2", "10", "-1", "+3", "a b", "é",

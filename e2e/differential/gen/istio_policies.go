@@ -15,10 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// IstioSet generates AuthorizationPolicy objects and returns the RBAC filters
-// that istiod would build from them for a waypoint. If network is true, they
-// are network filters. It retries with new objects if the translation fails,
-// because some Istio releases reject some names.
+// IstioPolicySet generates AuthorizationPolicy objects and returns the RBAC
+// filters that istiod would build from them for a waypoint. If network is true,
+// they are network filters. It retries with new objects if the translation
+// fails, because some Istio releases reject some names.
 func (w Generator) IstioPolicySet(network bool) (*pair.PolicySet, error) {
 	var err error
 	for range 50 {
@@ -51,8 +51,8 @@ func (w Generator) IstioPolicySet(network bool) (*pair.PolicySet, error) {
 	return nil, err
 }
 
-// setFromRules returns the RBAC filters of the HTTP chain of rules, or of the
-// network chain if network is true.
+// policySetFromRules returns the RBAC filters of the HTTP chain of rules, or of
+// the network chain if network is true.
 func policySetFromRules(rules *istio.Rules, network bool) (*pair.PolicySet, error) {
 	s := &pair.PolicySet{IsNetworkFilter: network}
 	add := func(config *anypb.Any) error {
@@ -129,7 +129,7 @@ func (w Generator) randomRule() *securityv1beta1.Rule {
 	return r
 }
 
-// optionalValues usually returns nil, and otherwise up to three results of
+// randomValuesOrNil usually returns nil, and otherwise up to three results of
 // value. It favors nil because every field that is set makes a rule match fewer
 // requests.
 func (w Generator) randomValuesOrNil(value func() string) []string {
@@ -206,8 +206,8 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 	return c
 }
 
-// patternFunc returns a function that generates values of kind k in the forms
-// that Istio's API allows: x, x*, *x or *.
+// wildcardPatternFunc returns a function that generates values of kind k in the
+// forms that Istio's API allows: x, x*, *x or *.
 func (w Generator) wildcardPatternFunc(k valueKind) func() string {
 	return func() string {
 		s := strings.Trim(w.nonEmptyWord(k), "*")

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// policyConstants holds the values that the policies of a set match against.
+// policyLiterals holds the values that the policies of a set match against.
 type policyLiterals struct {
 	headers    map[string][]string // by lower-case name
 	paths      []string            // from url_path and templates
@@ -21,8 +21,8 @@ type policyLiterals struct {
 	claims     map[string][]string // by the last key of the metadata path
 }
 
-// extractConstants returns the constants in the policies of s. For a regular
-// expression, it uses a string that is likely to match.
+// extractPolicyLiterals returns the constants in the policies of s. For a
+// regular expression, it uses a string that is likely to match.
 func (w Generator) extractPolicyLiterals(s *pair.PolicySet) *policyLiterals {
 	c := &policyLiterals{headers: map[string][]string{}, claims: map[string][]string{}}
 	for _, f := range s.Filters {
@@ -33,8 +33,8 @@ func (w Generator) extractPolicyLiterals(s *pair.PolicySet) *policyLiterals {
 	return c
 }
 
-// collectConstants adds the constants of m to c if m is a matcher for a known
-// attribute. It reports whether the walk should descend into m.
+// collectPolicyLiterals adds the constants of m to c if m is a matcher for a
+// known attribute. It reports whether the walk should descend into m.
 func (w Generator) collectPolicyLiterals(c *policyLiterals, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:
@@ -60,8 +60,8 @@ func (w Generator) collectPolicyLiterals(c *policyLiterals, m proto.Message) boo
 	return true
 }
 
-// matcherStrings returns the strings that the matcher m compares with, from all
-// of its fields.
+// stringsInMatcher returns the strings that the matcher m compares with, from
+// all of its fields.
 func (w Generator) stringsInMatcher(m proto.Message) []string {
 	all := []string{}
 	walkMessage(m.ProtoReflect(), func(m proto.Message) bool {

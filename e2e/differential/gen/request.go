@@ -20,8 +20,8 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 	return all
 }
 
-// Requests returns n requests that are aimed at the boundaries of the policies
-// in s.
+// RandomRequests returns n requests that are aimed at the boundaries of the
+// policies in s.
 func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
@@ -99,7 +99,7 @@ func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name strin
 	}
 }
 
-// nearConstant returns one of constants or a vocabulary word of kind k,
+// valueNearLiteral returns one of constants or a vocabulary word of kind k,
 // possibly with small mutations.
 func (w Generator) valueNearLiteral(constants []string, k valueKind) string {
 	if len(constants) == 0 || w.chanceOneIn(5) {
@@ -232,8 +232,8 @@ func (w Generator) randomClaims(c *policyLiterals) *structpb.Value {
 	return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 }
 
-// dropIfTooLarge returns v, or nil if v is too large to send to Envoy in a
-// header. The header_to_metadata filter accepts at most 8 KiB of base64.
+// dropOversizedMetadata returns v, or nil if v is too large to send to Envoy in
+// a header. The header_to_metadata filter accepts at most 8 KiB of base64.
 func dropOversizedMetadata(v *structpb.Value) *structpb.Value {
 	if proto.Size(v) > 6000 {
 		return nil

@@ -70,8 +70,8 @@ func (w Generator) randomRegex(k valueKind, depth int) string {
 	return b.String()
 }
 
-// sampleMatch returns a string that is likely to match the regular expression
-// expr.
+// sampleRegexMatch returns a string that is likely to match the regular
+// expression expr.
 func (w Generator) sampleRegexMatch(expr string) string {
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
@@ -117,7 +117,7 @@ func (w Generator) writeSampleRegexMatch(b *strings.Builder, re *syntax.Regexp) 
 	}
 }
 
-// mutate returns s after zero or more small random edits.
+// mutateString returns s after zero or more small random edits.
 func (w Generator) mutateString(s string) string {
 	for !w.chanceOneIn(2) {
 		s = w.mutateStringOnce(s)

@@ -123,7 +123,8 @@ func matchHeaderValue(m *routev3.HeaderMatcher, v string) bool {
 	panic("the oracle does not know this header matcher")
 }
 
-// caseInsensitive returns a copy of the host matcher m that ignores case.
+// caseInsensitiveMatcher returns a copy of the host matcher m that ignores
+// case.
 func caseInsensitiveMatcher(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	m = proto.Clone(m).(*routev3.HeaderMatcher)
 	matcher := &matcherv3.StringMatcher{IgnoreCase: true}

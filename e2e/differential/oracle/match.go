@@ -72,13 +72,13 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 
 const privateUseRuneBase = 0xe000
 
-// privateEscapes rewrites the escapes that package gen uses for non-ASCII
-// characters to the private-use range.
+// privateUseEscapeReplacer rewrites the escapes that package gen uses for
+// non-ASCII characters to the private-use range.
 var privateUseEscapeReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
-// decodeLatin1 converts each byte of s to a rune, and adds high to the runes
-// above ASCII.
+// decodeLatin1 converts each byte of s to a rune, and adds runeOffset to the
+// runes above ASCII.
 func decodeLatin1(s string, runeOffset rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {

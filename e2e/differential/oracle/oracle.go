@@ -2,9 +2,9 @@
 // semantics of Envoy 1.40. It shares no code with authz and is not optimized.
 // The differential test verifies it against a real Envoy.
 //
-// Each deliberate difference of authz is a switch, called an [Exception]. With
-// all exceptions enabled, the oracle behaves like authz. A disagreement between
-// authz and Envoy is therefore either explained exactly or not at all.
+// Each deliberate difference of authz is a switch, called an [EnvoyDeviation].
+// With all exceptions enabled, the oracle behaves like authz. A disagreement
+// between authz and Envoy is therefore either explained exactly or not at all.
 package oracle
 
 import (
@@ -19,41 +19,42 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// An Exception is a bit set of deliberate differences between authz and Envoy.
+// An EnvoyDeviation is a bit set of deliberate differences between package
+// authz and Envoy, also called exceptions.
 type EnvoyDeviation uint8
 
-// The deliberate differences. The package documentation of authz explains the
-// reasons.
+// These are the deliberate differences between package authz and Envoy. The
+// package documentation of authz explains the reasons.
 const (
-	// RepeatedHeader applies to a header with several lines. To allow a
-	// request, every line must match. To deny it, one line or the joined list
+	// DeviationRepeatedHeader applies to a header with several lines. To allow
+	// a request, every line must match. To deny it, one line or the joined list
 	// must match. Envoy accepts a match on any line, and sees only the joined
 	// list for [InlineHeaders].
 	DeviationRepeatedHeader EnvoyDeviation = 1 << iota
-	// UnknownAddress treats an unknown address as inside every range that
-	// denies a request, and outside every range that allows it.
+	// DeviationUnknownAddress treats an unknown address as inside every range
+	// that denies a request, and outside every range that allows it.
 	DeviationUnknownAddress
-	// NoCertificate treats a TLS client without a certificate as
+	// DeviationNoCertificate treats a TLS client without a certificate as
 	// unauthenticated.
 	DeviationNoCertificate
-	// MappedAddress lets an IPv4-mapped IPv6 address, such as ::ffff:10.0.0.1,
-	// possibly match as the IPv4 address too. Envoy matches it only against
-	// IPv6 ranges, although the sender of x-forwarded-for can choose either
-	// form.
+	// DeviationMappedAddress lets an IPv4-mapped IPv6 address, such as
+	// ::ffff:10.0.0.1, possibly match as the IPv4 address too. Envoy matches it
+	// only against IPv6 ranges, although the sender of x-forwarded-for can
+	// choose either form.
 	DeviationMappedAddress
-	// HostCase ignores the case of a host wherever a possible match is
+	// DeviationHostCase ignores the case of a host wherever a possible match is
 	// sufficient, even if the matcher is case-sensitive.
 	DeviationHostCase
-	// ForwardedAddress makes a DENY on remote_ip also match the peer's address
-	// when x-forwarded-for names another client.
+	// DeviationForwardedAddress makes a DENY on remote_ip also match the peer's
+	// address when x-forwarded-for names another client.
 	DeviationForwardedAddress
 
-	// AllExceptions enables every exception, which gives the behavior of authz.
+	// AllDeviations enables every exception, which gives the behavior of authz.
 	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate |
 		DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
 )
 
-// ExceptionNames maps each exception to a short description.
+// DeviationNames maps each exception to a short description.
 var DeviationNames = map[EnvoyDeviation]string{
 	DeviationRepeatedHeader:   "a header on several lines",
 	DeviationUnknownAddress:   "an address that is not known",
@@ -63,8 +64,9 @@ var DeviationNames = map[EnvoyDeviation]string{
 	DeviationForwardedAddress: "the peer behind x-forwarded-for",
 }
 
-// Decide returns the outcome of the filter chain s for r, with the exceptions
-// in with enabled. With no exceptions, the outcome is Envoy's.
+// Decide returns the outcome of the filter chain s for the request r. The
+// argument with selects the deviations from Envoy to apply. With no deviations,
+// the outcome is Envoy's.
 func Decide(s *pair.PolicySet, r *authz.Request, with EnvoyDeviation) pair.ChainOutcome {
 	a := pair.ChainOutcome{Allowed: true}
 	last := 0
@@ -127,10 +129,11 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with EnvoyDeviation) (p
 	return "", resultAllowed
 }
 
-// An evaluator matches one request with a set of exceptions enabled. The
-// parameter certain of its methods selects how an exception resolves an
-// ambiguity: if it is true, the condition must certainly match, and otherwise a
-// possible match is sufficient. Without exceptions, certain has no effect.
+// An evaluator matches one request against RBAC rules, with a set of deviations
+// from Envoy enabled. Its methods have a boolean parameter named certain, which
+// selects how a deviation resolves an ambiguous condition. If the parameter is
+// true, the condition must certainly match; otherwise a possible match is
+// sufficient. Without deviations, the parameter has no effect.
 type evaluator struct {
 	*authz.Request
 	deviations  EnvoyDeviation

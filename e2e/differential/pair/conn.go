@@ -8,12 +8,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// A Listener holds the HTTP connection manager settings that determine how a
-// listener's filters see a request.
+// An EnvoyListener holds the HTTP connection manager settings that determine
+// how a listener's filters see a request.
 type EnvoyListener struct {
 	Name              string
 	PathNormalization pathnorm.Options // Istio's pathNormalization
-	// TrustedHops is Envoy's xff_num_trusted_hops.
+	// XFFTrustedHops is Envoy's xff_num_trusted_hops.
 	XFFTrustedHops int
 	// UseRemoteAddress is Envoy's use_remote_address. If it is true, the
 	// connection's peer is the client, unless there are trusted hops.
@@ -24,9 +24,9 @@ type EnvoyListener struct {
 	UnixSocket bool
 }
 
-// Listeners lists the HTTP listeners of the reference Envoy. Istio's waypoints
-// use BASE normalization and no trusted hops. They leave use_remote_address
-// false, which makes Envoy trust x-forwarded-for.
+// EnvoyListeners lists the HTTP listeners of the reference Envoy. Istio's
+// waypoints use BASE normalization and no trusted hops. They leave
+// use_remote_address false, which makes Envoy trust x-forwarded-for.
 var EnvoyListeners = []EnvoyListener{
 	{Name: "none", PathNormalization: pathnorm.None},
 	{Name: "base", PathNormalization: pathnorm.Base},
@@ -37,7 +37,8 @@ var EnvoyListeners = []EnvoyListener{
 	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
-// A Conn describes a connection to one of [Listeners] or to the TCP listener.
+// A ConnSpec describes a connection to one of [EnvoyListeners] or to the TCP
+// listener.
 type ConnSpec struct {
 	Listener *EnvoyListener // nil for the TCP listener
 	// Source and Destination are the loopback addresses of the socket. The
@@ -46,8 +47,8 @@ type ConnSpec struct {
 	// ProxySource and ProxyDestination are the addresses in a version 2 PROXY
 	// header. Either both or neither are set.
 	ProxySource, ProxyDestination netip.AddrPort
-	// ServerName is the SNI of a TLS connection. Client describes the client
-	// certificate, and is nil if there is none.
+	// ServerName is the SNI of a TLS connection. ClientCert describes the
+	// client certificate, and is nil if there is none.
 	ServerName string
 	ClientCert *authz.Peer
 }

@@ -11,23 +11,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// MaxFilters is the maximum number of RBAC filters in a chain. istiod generates
-// up to three.
+// MaxRBACFilters is the maximum number of RBAC filters in a chain. istiod
+// generates up to three.
 const MaxRBACFilters = 4
 
-// A Set holds the policies of one filter chain.
+// A PolicySet holds the policies of one filter chain.
 type PolicySet struct {
-	// Filters holds at most MaxFilters filters, in chain order.
+	// Filters holds at most MaxRBACFilters filters, in chain order.
 	Filters []RBACFilter
-	// Network reports whether the filters are network filters, which do not see
-	// HTTP attributes.
+	// IsNetworkFilter reports whether the filters are network filters, which do
+	// not see HTTP attributes.
 	IsNetworkFilter bool
 	// Origin describes the generator and the seed that produced the set.
 	Origin string
 }
 
-// A Filter is one RBAC filter. If Rules is nil, the filter enforces nothing. If
-// ShadowRules is nil, it reports no shadow result.
+// An RBACFilter holds the rules of one Envoy RBAC filter. If Rules is nil, the
+// filter enforces nothing. If ShadowRules is nil, it reports no shadow result.
 type RBACFilter struct {
 	Rules, ShadowRules *rbacv3.RBAC
 }
@@ -56,7 +56,8 @@ func (s *PolicySet) NetworkFilterConfig(i int) *networkv3.RBAC {
 	}
 }
 
-// A CompiledSet is a [Set] that has been compiled for evaluation by authz.
+// A CompiledPolicySet is a [PolicySet] that has been compiled for evaluation by
+// authz.
 type CompiledPolicySet struct {
 	chain           authz.Chain
 	isNetworkFilter bool
@@ -81,8 +82,8 @@ func (s *PolicySet) Compile() (*CompiledPolicySet, error) {
 	return c, nil
 }
 
-// An Outcome is the result of evaluating a filter chain for a request, in terms
-// of Envoy's dynamic metadata and response code details.
+// A ChainOutcome is the result of evaluating a filter chain for a request, in
+// terms of Envoy's dynamic metadata and response code details.
 type ChainOutcome struct {
 	Allowed             bool
 	ResponseCodeDetails string // response code details of a denial
@@ -92,17 +93,18 @@ type ChainOutcome struct {
 // A FilterOutcome holds the results of one filter. A result is "allowed" or
 // "denied", or empty if the filter has no rules or was not reached. A policy is
 // empty if none matched. Values that Envoy does not expose are also empty; see
-// [Outcome.ClearUnobservable].
+// [ChainOutcome.ClearUnobservable].
 type FilterOutcome struct {
 	MatchedPolicy, Result      string
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearUnobservable clears the values in a that Envoy does not expose. last is
-// the index of the last filter that ran. The network filter records no result
-// for its enforced rules. An HTTP filter that denies a request records its
-// results only after it has sent the response, too late for the response to
-// include them. Details still describes the denial.
+// ClearUnobservable clears the values of the outcome that Envoy does not
+// expose. The argument last is the index of the last filter that ran. The
+// network filter records no result for its enforced rules. An HTTP filter that
+// denies a request records its results only after it has sent the response, too
+// late for the response to include them. ResponseCodeDetails still describes
+// the denial.
 func (a *ChainOutcome) ClearUnobservable(last int, network bool) {
 	if network {
 		for i := range a.Filters {

@@ -12,14 +12,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Names of the headers that pass test inputs to Envoy that are not normally
-// part of a request. The first filters of the reference Envoy read them.
+// These request headers pass test inputs, such as the principal and the JWT
+// claims, that a request does not normally carry. The first filters of the
+// reference Envoy read them.
 const (
 	PolicySetHeader          = "x-set"       // selects the policy set
 	PrincipalHeader          = "x-principal" // becomes filter state io.istio.peer_principal
-	FilterStateAddressHeader = "x-address"   // becomes filter state AddressKey
-	ClaimsHeader             = "x-claims"    // becomes JWTNamespace metadata; removed
-	NonJWTMetadataHeader     = "x-other"     // becomes OtherNamespace metadata; removed
+	FilterStateAddressHeader = "x-address"   // becomes filter state AddressFilterStateKey
+	ClaimsHeader             = "x-claims"    // becomes JWT metadata; removed
+	NonJWTMetadataHeader     = "x-other"     // becomes non-JWT metadata; removed
 )
 
 // Metadata namespaces, metadata keys and filter state keys under which the
@@ -47,7 +48,7 @@ func RouteMetadata() map[string]*structpb.Struct {
 // A HeaderLine is one header line of a request.
 type HeaderLine struct{ Name, Value string }
 
-// A Request is an HTTP/1.1 request without a body or, if HTTP is false, a TCP
+// A Request is an HTTP/1.1 request without a body or, if IsHTTP is false, a TCP
 // session.
 type Request struct {
 	IsHTTP         bool
@@ -57,14 +58,14 @@ type Request struct {
 	// Principal is the peer's identity in filter state. It may be empty.
 	Principal string
 	// FilterStateAddress is an IP address stored in filter state under
-	// AddressKey. It may be empty.
+	// AddressFilterStateKey. It may be empty.
 	FilterStateAddress string
-	// Claims is the JWT payload, and OtherMetadata is a value in the metadata
+	// Claims is the JWT payload, and NonJWTMetadata is a value in the metadata
 	// of another filter. Either may be nil.
 	Claims, NonJWTMetadata *structpb.Value
 }
 
-// AppendWire appends the HTTP/1.1 encoding of r to b, with a header that
+// AppendHTTP1 appends the HTTP/1.1 encoding of r to b, with a header that
 // selects the policy set named set.
 func (r *Request) AppendHTTP1(b []byte, set string) []byte {
 	b = append(append(append(b, r.Method...), ' '), r.Target...)
@@ -102,10 +103,10 @@ func encodeMetadataValue(v *structpb.Value) string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// View returns the request attributes that Envoy's filters see when r is sent
-// on c. listenPort is the port of the connection's listener. ok is false if the
-// path cannot be normalized, in which case Envoy responds with 400 before any
-// filter runs.
+// ToAuthzRequest returns the request attributes that Envoy's filters see when r
+// is sent on c. listenPort is the port of the connection's listener. ok is
+// false if the path cannot be normalized, in which case Envoy responds with 400
+// before any filter runs.
 func (r *Request) ToAuthzRequest(c *ConnSpec, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
 		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),

@@ -115,7 +115,7 @@ func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	PolicySetIndex int // index into the sets passed to Load
+	PolicySetIndex int // index into the loaded policy sets
 	Request        *pair.Request
 }
 

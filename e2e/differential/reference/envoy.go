@@ -17,7 +17,7 @@ import (
 )
 
 // Envoy is a running reference Envoy. RunQueries may be called concurrently,
-// but Load must not be called while queries are running.
+// but LoadPolicySets must not be called while queries are running.
 type Envoy struct {
 	process            *envoy.Process
 	dir                string
@@ -104,14 +104,14 @@ func (e *Envoy) writeRoutes(sets []*pair.PolicySet) error {
 	return os.Rename(tmp, e.routesPath())
 }
 
-// A RejectedError reports that Envoy rejected a configuration. Reason holds
-// Envoy's log output.
+// A ConfigRejectedError reports that Envoy rejected a configuration. Reason
+// holds Envoy's log output.
 type ConfigRejectedError struct{ Reason string }
 
 func (e *ConfigRejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
 
-// Load replaces Envoy's policy sets with sets and returns when they are active.
-// If Envoy rejects them, it returns a [*RejectedError].
+// LoadPolicySets replaces Envoy's policy sets with sets and returns when they
+// are active. If Envoy rejects them, it returns a [*ConfigRejectedError].
 func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.PolicySet) error {
 	logOffset := len(e.process.Log())
 	if err := e.writeRoutes(sets); err != nil {
@@ -130,9 +130,9 @@ func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.PolicySet) erro
 	return nil
 }
 
-// awaitGeneration polls the listener l until it serves the marker route of the
-// current generation, or until Envoy logs that it rejected the update. logged
-// is the length of the log before the update.
+// awaitRouteConfigVersion polls the listener l until it serves the marker route
+// of the current route configuration, or until Envoy logs that it rejected the
+// update. logOffset is the length of the log before the update.
 func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListener, logOffset int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	probe := &pair.Request{IsHTTP: true, Method: "GET", Target: "/", Host: "probe"}

@@ -54,8 +54,8 @@ func headerOption(name, value string) jsonObject {
 
 // httpBootstrap returns Envoy's configuration except for the policy sets, which
 // Envoy reads from the file routes. dir holds the certificates and the Unix
-// socket. The other listeners of pair.Listeners bind ephemeral ports on all
-// IPv4 and IPv6 addresses.
+// socket. The other listeners of pair.EnvoyListeners bind ephemeral ports on
+// all IPv4 and IPv6 addresses.
 func httpBootstrap(routes, dir string) ([]byte, error) {
 	var listeners jsonList
 	for i := range pair.EnvoyListeners {
@@ -174,8 +174,8 @@ func connectionManager(l *pair.EnvoyListener, routes string) jsonObject {
 
 func filterName(i int) string { return fmt.Sprint("rbac", i) }
 
-// matchAllFilter returns an access log filter that matches every request. Local
-// reply mappers use the same filter type.
+// matchAllAccessLogFilter returns an access log filter that matches every
+// request. Local reply mappers use the same filter type.
 func matchAllAccessLogFilter() jsonObject {
 	return jsonObject{
 		"status_code_filter": jsonObject{

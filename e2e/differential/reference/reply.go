@@ -89,8 +89,8 @@ func (r *Reply) Outcome() (pair.ChainOutcome, error) {
 	return a, err
 }
 
-// fillFromMetadata sets the per-filter results in a from the dynamic metadata
-// of the RBAC filters.
+// fillOutcomeFromMetadata sets the per-filter results in a from the dynamic
+// metadata of the RBAC filters.
 func fillOutcomeFromMetadata(a *pair.ChainOutcome, fields map[string]string) error {
 	for key, value := range fields {
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxRBACFilters {
@@ -113,8 +113,8 @@ func fillOutcomeFromMetadata(a *pair.ChainOutcome, fields map[string]string) err
 	return nil
 }
 
-// DiffView describes how the attributes that Envoy's filters saw differ from v.
-// It returns "" if they are the same.
+// DiffRequestAttributes describes how the attributes that Envoy's filters saw
+// differ from v. It returns "" if they are the same.
 func (r *Reply) DiffRequestAttributes(v *authz.Request) string {
 	var diffs []string
 	check := func(name, got, want string) {

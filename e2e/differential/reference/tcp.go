@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// A Session is a TCP connection to be evaluated by one of the policy sets.
+// A TCPSession is a TCP connection to be evaluated by one of the policy sets.
 type TCPSession struct {
 	PolicySetIndex int
 	// Conn must have a PROXY header. RunTCPSessions replaces its source port,
@@ -182,8 +182,8 @@ func tcpBootstrap(sets []*pair.PolicySet, log string) ([]byte, error) {
 	})
 }
 
-// fillFromAccessLog completes outcomes from the access log at path, which must
-// have exactly one line for each session.
+// fillOutcomesFromAccessLog completes outcomes from the access log at path,
+// which must have exactly one line for each session.
 func fillOutcomesFromAccessLog(path string, outcomes []pair.ChainOutcome) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -13,16 +13,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// A Pair is a policy set and a request.
+// A PolicyRequestPair is a policy set and a request.
 type PolicyRequestPair struct {
 	PolicySet *pair.PolicySet
 	Request   *pair.Request
 }
 
-// Shrink repeatedly replaces p with a smaller pair that still fails, and
-// returns the last one. It calls fails with batches of at most limit
-// candidates, because the fixed cost of a call exceeds the cost per pair. fails
-// returns the index of a failing candidate, or -1 if there is none.
+// Shrink repeatedly replaces p with a smaller policy set and request that still
+// fail, and returns the last such pair. It calls findFailing with batches of at
+// most limit candidates, because the fixed cost of a call exceeds the cost per
+// pair. findFailing returns the index of a failing candidate, or -1 if there is
+// none.
 func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
@@ -104,9 +105,9 @@ func smallerRules(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	return out
 }
 
-// smallerLists returns the variants of list with one element removed or
-// replaced by a result of smaller. No variant is empty, because the API does
-// not allow that.
+// smallerLists returns the variants of list in which one element is removed, or
+// is replaced by a simpler element that the function smaller returns. No
+// variant is empty, because the API does not allow that.
 func smallerLists[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {

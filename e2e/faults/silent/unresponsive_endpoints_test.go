@@ -162,8 +162,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	}
 }
 
-// extraPodSuffixes holds the address suffixes of the pods that the test adds to
-// the one in the default configuration.
+// extraPodAddrSuffixes holds the address suffixes of the pods that the test
+// adds to the one in the default configuration.
 var extraPodAddrSuffixes = []string{".4", ".5", ".6"}
 
 func addEndpoints(r *testmesh.Resources, network string) {
@@ -182,8 +182,8 @@ func addEndpoints(r *testmesh.Resources, network string) {
 	}
 }
 
-// countUnresponsive returns the number of endpoints that the waypoint's
-// /clusters endpoint flags as unresponsive.
+// countUnresponsiveEndpoints returns the number of endpoints that the
+// waypoint's /clusters endpoint flags as unresponsive.
 func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.Side) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {

@@ -5,7 +5,7 @@
 //
 // The tests are compiled from Istio's module and configured to use the existing
 // Istio installation. Their applications are Istio's echo servers, and their
-// ingress gateway is Envoy. All tests run except those that excluded.go lists
-// with a reason. Package table writes the outcomes to
+// ingress gateway is Envoy. All tests run except those that excluded_tests.go
+// lists with a reason. Package table writes the outcomes to
 // docs/reference/istio-conformance.md.
 package integration

@@ -18,8 +18,8 @@ const (
 	OutcomeSkip = "skips" // Istio skipped the whole test
 )
 
-// Results collects the outcomes of Istio's tests. It is an [io.Writer] for the
-// standard output of the test run.
+// TestOutputParser collects the outcomes of Istio's tests. It is an [io.Writer]
+// for the standard output of the test run.
 type TestOutputParser struct {
 	outcomes    map[string]string // by name, including "TestX/subtest"
 	partialLine string            // the last line, until its newline arrives

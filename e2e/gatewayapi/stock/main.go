@@ -26,8 +26,8 @@ func main() {
 	os.Exit(code)
 }
 
-// run starts Envoy with the agent's arguments and a rewritten bootstrap, and
-// returns Envoy's exit code.
+// runStockEnvoy starts Envoy with the agent's arguments and a rewritten
+// bootstrap, and returns Envoy's exit code.
 func runStockEnvoy(args []string) (int, error) {
 	at := slices.Index(args, "-c") + 1
 	if at == 0 || at == len(args) {

@@ -64,8 +64,8 @@ func stripExtensionsInField(m protoreflect.Message, f protoreflect.FieldDescript
 	return nil
 }
 
-// stripAny applies stripIstioExtensions to the message in packed. It leaves a
-// message of an unregistered type unchanged.
+// stripExtensionsInAny applies stripIstioExtensions to the message in packed.
+// It leaves a message of an unregistered type unchanged.
 func stripExtensionsInAny(packed *anypb.Any) error {
 	inner, err := packed.UnmarshalNew()
 	if err != nil {

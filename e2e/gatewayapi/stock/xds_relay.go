@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// startXDSRelay listens on the Unix socket named socket and relays xDS from the
-// socket named from, with the Istio-only extensions removed. The relay runs
-// until the process exits.
+// startXDSRelay listens on the Unix socket listenSocket and relays xDS from
+// agentSocket, with the Istio-only extensions removed. The relay runs until the
+// process exits.
 func startXDSRelay(listenSocket, agentSocket string) error {
 	conn, err := grpc.NewClient("unix:"+agentSocket, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))

@@ -124,7 +124,8 @@ func testRows(ours, envoy *proxyResults) (rows []string) {
 	return rows
 }
 
-// sharedFailures returns the sorted names of the tests that both proxies fail.
+// testsFailedByBoth returns the sorted names of the tests that both proxies
+// fail.
 func testsFailedByBoth(ours, envoy *proxyResults) (tests []string) {
 	for test, outcome := range ours.outcomes {
 		if outcome == "fails" && envoy.outcomes[test] == "fails" {

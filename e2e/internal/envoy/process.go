@@ -170,8 +170,8 @@ func exitError(err error) error {
 	return err
 }
 
-// Admin sends a request, such as GET /stats, to the admin server and returns
-// the response body. A status other than 200 is an error.
+// AdminRequest sends a request, such as GET /stats, to the admin server and
+// returns the response body. A status other than 200 is an error.
 func (p *Process) AdminRequest(ctx context.Context, method, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.adminAddr+path, nil)
 	if err != nil {

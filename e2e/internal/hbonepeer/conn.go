@@ -392,9 +392,9 @@ func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 	return c.sendWindowUpdates(s, n-int64(len(data))) // padding counts as read
 }
 
-// returnCredit records that n bytes have been read, and sends the WINDOW_UPDATE
-// frames that are due for the connection and for s. s may be nil. The caller
-// must hold c.mu.
+// sendWindowUpdates records that n bytes have been read, and sends the
+// WINDOW_UPDATE frames that are due for the connection and for s. s may be nil.
+// The caller must hold c.mu.
 func (c *Conn) sendWindowUpdates(s *Stream, n int64) error {
 	if n == 0 || c.err != nil {
 		return nil //nolint:nilerr // a closed connection needs no credit

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// connectPair returns a client connection to a server that accepts each tunnel
-// and passes it to handler.
+// connectClientToServer returns a client connection to a server that accepts
+// each tunnel and passes it to handler.
 func connectClientToServer(t *testing.T, handler func(*Stream, string)) *Conn {
 	t.Helper()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")

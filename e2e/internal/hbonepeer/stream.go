@@ -168,7 +168,8 @@ func (s *Stream) RemoteClosed() bool {
 	return s.remoteClosed
 }
 
-// Unread returns the number of bytes that have been received but not yet read.
+// UnreadBytes returns the number of bytes that have been received but not yet
+// read.
 func (s *Stream) UnreadBytes() int {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()

@@ -23,8 +23,8 @@ import (
 // collector does not close them.
 var portClaims sync.Map
 
-// Ports returns n distinct ports that are unused on every address. They stay
-// claimed until the process exits.
+// ClaimPorts returns n distinct ports that are unused on every address. They
+// stay claimed until the process exits.
 //
 // The ports are below the ephemeral range (ip_local_port_range, which starts at
 // 32768), so no outgoing connection can take them.
@@ -55,7 +55,8 @@ func ClaimPorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// Address claims a port with [Ports] and returns it as an address on 127.0.0.1.
+// ClaimAddress claims a port with [ClaimPorts] and returns it as an address on
+// 127.0.0.1.
 func ClaimAddress(t testing.TB) string {
 	t.Helper()
 	ports, err := ClaimPorts(1)
@@ -65,10 +66,10 @@ func ClaimAddress(t testing.TB) string {
 	return "127.0.0.1:" + strconv.Itoa(ports[0])
 }
 
-// Network claims a /24 loopback network, for servers with a fixed port, and
-// returns its first three octets, such as "127.9.142". The claim lasts until
-// the test ends. All prefixes have the same number of digits, so a message that
-// contains an address has the same length in every network.
+// ClaimLoopbackNetwork claims a /24 loopback network, for servers with a fixed
+// port, and returns its first three octets, such as "127.9.142". The claim
+// lasts until the test ends. All prefixes have the same number of digits, so a
+// message that contains an address has the same length in every network.
 func ClaimLoopbackNetwork(t testing.TB) string {
 	t.Helper()
 	const lowest, highest = 100, 256

@@ -54,9 +54,9 @@ func SetHighPriority(high bool) error {
 	return forEachThread(func(tid int) error { return unix.Setpriority(unix.PRIO_PROCESS, tid, nice) })
 }
 
-// eachThread calls f for every thread of this process. A thread that starts in
-// the meantime may inherit its creator's state from before the call to f, so
-// eachThread repeats until a pass finds no new thread.
+// forEachThread calls f for every thread of this process. A thread that starts
+// in the meantime may inherit its creator's state from before the call to f, so
+// forEachThread repeats until a pass finds no new thread.
 func forEachThread(f func(tid int) error) error {
 	done := map[int]bool{}
 	for again := true; again; {

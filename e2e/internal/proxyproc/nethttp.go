@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// NetHTTP returns the subject for the standard library baseline. binary must be
-// built from bench/cmd/nethttp. The baseline supports one policy, one service
-// and no telemetry.
+// NetHTTP returns the [ProxyKind] for a baseline proxy written with the
+// standard library. The binary must be built from bench/cmd/nethttp. The
+// baseline supports one policy, one service and no telemetry.
 func NetHTTP(binary string) ProxyKind {
 	start := func(ctx context.Context, s ProxySetup) (Proxy, error) {
 		p, err := newProcess("nethttp", map[string][]byte{

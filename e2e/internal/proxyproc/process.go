@@ -108,7 +108,7 @@ func (p *process) Log() string {
 	return string(text)
 }
 
-// End implements [Terminator] by sending SIGTERM.
+// Terminate implements [Terminator] by sending SIGTERM.
 func (p *process) Terminate(ctx context.Context) error {
 	p.exitRequested = true
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Setup holds everything that is needed to start a proxy.
+// ProxySetup holds everything that is needed to start a proxy.
 type ProxySetup struct {
 	Config testmesh.Config
 	// Identity is the waypoint's certificate. If it is nil, the waypoint
@@ -48,7 +48,7 @@ func (s ProxySetup) startCommand(cmd *exec.Cmd) error {
 // workerCount returns the number of worker threads that the proxy should use.
 func (s ProxySetup) workerCount() int { return max(len(s.CPUs), 1) }
 
-// A Proxy is a running proxy process that was started by a [Subject].
+// A Proxy is a running proxy process that was started by a [ProxyKind].
 type Proxy interface {
 	PID() int
 	// Exited returns a channel that is closed when the process exits.
@@ -62,9 +62,9 @@ type Proxy interface {
 
 // A Terminator is a [Proxy] that supports graceful shutdown.
 type Terminator interface {
-	// End sends SIGTERM, as Kubernetes does, and waits for the process to exit.
-	// It returns an error unless the process exits cleanly. The caller must
-	// still call Stop.
+	// Terminate sends SIGTERM, as Kubernetes does, and waits for the process to
+	// exit. It returns an error unless the process exits cleanly. The caller
+	// must still call Stop.
 	Terminate(ctx context.Context) error
 }
 
@@ -84,16 +84,16 @@ type AllocationCounter interface {
 
 // A MemoryReporter is a [Proxy] that reports its live memory.
 type MemoryReporter interface {
-	// InUse returns the size of the heap, excluding garbage, plus the size of
-	// the stacks, in bytes.
+	// BytesInUse returns the size of the heap, excluding garbage, plus the size
+	// of the stacks, in bytes.
 	BytesInUse() (int64, error)
 }
 
-// A Subject is a kind of proxy under test, such as Envoy or gowaypoint.
+// A ProxyKind is a kind of proxy under test, such as Envoy or gowaypoint.
 type ProxyKind struct {
 	Name  string
 	Start func(context.Context, ProxySetup) (Proxy, error)
-	// SupportsXDS reports whether the proxy can use [Setup.ControlPlane].
+	// SupportsXDS reports whether the proxy can use [ProxySetup.ControlPlane].
 	// IsStockEnvoy reports whether it lacks Istio's extensions.
 	SupportsXDS, IsStockEnvoy bool
 	// CheckSetup returns the reason why the subject does not support a setup,
@@ -110,8 +110,8 @@ func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
 	return s.CheckSetup(setup)
 }
 
-// Envoy returns the subject for a stock Envoy. If binary is empty, the result
-// of envoy.Binary is used.
+// Envoy returns the [ProxyKind] for a stock Envoy. If binary is empty, the
+// result of envoy.Binary is used.
 func Envoy(binary string) ProxyKind {
 	return ProxyKind{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {

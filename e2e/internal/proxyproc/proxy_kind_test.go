@@ -57,7 +57,8 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		target := p.target(p.client)
 		get := target.HTTP2Get("/", backend.DefaultBodyLength)
 		p.sendHTTP2(target, get, target.NewDeniedHTTP2Request("POST", "/"), get)
-		p.sendHTTP1(target, target.NewGetRequest("/", backend.DefaultBodyLength)) // the client may also use HTTP/1.1
+		// The client may also use HTTP/1.1.
+		p.sendHTTP1(target, target.NewGetRequest("/", backend.DefaultBodyLength))
 		p.checkBackendRequests(3)
 	})
 	t.Run("grpc", func(t *testing.T) {

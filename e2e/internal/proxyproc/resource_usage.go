@@ -25,9 +25,9 @@ func CPUTimeWithChildren(pid int) (time.Duration, error) {
 	return sumProcStatTimes(pid, 15) // also cutime and cstime
 }
 
-// sumStatTimes returns the sum of the time fields in /proc/<pid>/stat from
-// utime up to, but not including, the index to. Indexes count from the first
-// field after the command name.
+// sumProcStatTimes returns the sum of the time fields in /proc/<pid>/stat from
+// utime up to, but not including, the field at endIndex. Indexes count from the
+// first field after the command name.
 func sumProcStatTimes(pid, endIndex int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -51,8 +51,8 @@ func sumProcStatTimes(pid, endIndex int) (time.Duration, error) {
 	return sum, nil
 }
 
-// BusyTime returns the total time that cpus have spent running any process. If
-// cpus is empty, it covers all CPUs.
+// CPUBusyTime returns the total time that cpus have spent running any process.
+// If cpus is empty, it covers all CPUs.
 func CPUBusyTime(cpus []int) (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {

@@ -18,9 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Waypoint returns the subject for gowaypoint. The binary is started as in its
-// container, as "proxy waypoint" with the environment and the files of Istio's
-// template. It receives its configuration over delta ADS and reads its
+// Waypoint returns the [ProxyKind] for gowaypoint. The binary is started as in
+// its container, as "proxy waypoint" with the environment and the files of
+// Istio's template. It receives its configuration over delta ADS and reads its
 // certificates from the files that a SPIFFE provider would mount.
 func Waypoint(binary string) ProxyKind {
 	return ProxyKind{Name: "waypoint", SupportsXDS: true,
@@ -162,8 +162,8 @@ func (w *waypointProcess) Allocations() (uint64, error) {
 	return uint64(n[0]), err
 }
 
-// InUse implements [MemoryReporter]. It forces a garbage collection and then
-// reads the Go runtime metrics.
+// BytesInUse implements [MemoryReporter]. It forces a garbage collection and
+// then reads the Go runtime metrics.
 func (w *waypointProcess) BytesInUse() (int64, error) {
 	if _, err := w.Profile("heap?gc=1", 0); err != nil {
 		return 0, err

@@ -37,15 +37,15 @@ func (s *Side) Client() *Client {
 	return c
 }
 
-// Port returns the local port of the client's most recent connection. Tests use
-// it to find the client's entries in a log.
+// LastLocalPort returns the local port of the client's most recent connection.
+// Tests use it to find the client's entries in a log.
 func (c *Client) LastLocalPort() int { return int(c.lastPort.Load()) }
 
 // userAgentHeader is sent with each CONNECT request, for the benefit of log
 // formats that print headers.
 var userAgentHeader = [2]string{"user-agent", "Go-http-client/2.0"}
 
-// Tunnel opens a CONNECT tunnel to authority.
+// OpenTunnel opens a CONNECT tunnel to authority.
 func (c *Client) OpenTunnel(authority string) (net.Conn, error) {
 	s, err := c.pool.Connect(authority, userAgentHeader)
 	if err != nil {

@@ -80,7 +80,7 @@ func ConnectionManager(r *testmesh.Resources) map[string]any {
 	return hcm
 }
 
-// An Outcome is the observed result of one request.
+// A RequestOutcome is the observed result of one request.
 type RequestOutcome struct {
 	Case, Request string
 	// Values holds the values to compare, under keys such as "status", "body"
@@ -91,7 +91,7 @@ type RequestOutcome struct {
 // Compare fails the test if the two sides have different outcomes for the same
 // request. It also compares the counters whose names contain one of the strings
 // in counters. The expected differences are listed in file, in the format
-// described at [Differences].
+// described at [ExpectedDifferences].
 func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counters []string, file string) {
 	t.Helper()
 	known := ReadDifferences(t, file)

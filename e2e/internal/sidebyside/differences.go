@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Differences is a list of expected differences from Envoy. It is read from a
-// file in which each entry follows a comment with its reason:
+// ExpectedDifferences is a list of expected differences from Envoy. It is read
+// from a file in which each entry follows a comment with its reason:
 //
 //	# The reason applies to all entries up to the next empty line.
 //	case | key | Envoy's value | gowaypoint's value
@@ -27,7 +27,8 @@ type expectedDifference struct {
 	seen                                                     bool
 }
 
-// ReadDifferences reads a file in the format described at [Differences].
+// ReadDifferences reads a file in the format described at
+// [ExpectedDifferences].
 func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()
 	text, err := os.ReadFile(file) // the path is chosen by the test

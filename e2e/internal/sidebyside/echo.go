@@ -27,7 +27,7 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// Echo is a pod application, for [Options.Serve], that responds with a
+// Echo is a pod application, for [Options.ServeTunnel], that responds with a
 // description of each request that it receives.
 func Echo(_ *Side, c *Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
@@ -43,9 +43,9 @@ func Echo(_ *Side, c *Conn) {
 }
 
 // SendRequest sends a request to host and returns the response's status,
-// headers and body, or the error, for use as [Outcome.Values]. The request has
-// the form "header=value ... METHOD /path body", where "+" in a header value
-// represents a space.
+// headers and body, or the error, for use as [RequestOutcome.Values]. The
+// request has the form "header=value ... METHOD /path body", where "+" in a
+// header value represents a space.
 func SendRequest(client *http.Client, host, request string) map[string]string {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}

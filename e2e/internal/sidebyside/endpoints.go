@@ -10,7 +10,8 @@ import (
 )
 
 // EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
-// Call it from Options.Edit. localities are the initial LocalityLbEndpoints.
+// Call it from [Options.EditResources]. The argument localities holds the
+// initial LocalityLbEndpoints.
 func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.

@@ -20,30 +20,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Authority is the address and port of the test service. Clients use it as the
-// authority of CONNECT requests.
+// ServiceAuthority is the address and port of the test service. Clients use it
+// as the authority of CONNECT requests.
 const ServiceAuthority = "10.96.0.1:8080"
 
 // Options configures the proxies and pods of a [Lab].
 type Options struct {
-	// Port is the declared protocol of the service's port.
+	// PortProtocol is the declared protocol of the service's port.
 	PortProtocol testmesh.PortProtocol
-	// Method is the HTTP method that the authorization policy allows. The
-	// default is GET.
+	// AllowedMethod is the HTTP method that the authorization policy allows.
+	// The default is GET.
 	AllowedMethod string
-	// Edit, if not nil, modifies the configuration that istiod generated. It is
-	// called for each side.
+	// EditResources, if not nil, modifies the configuration that istiod
+	// generated. It is called for each side.
 	EditResources func(s *Side, r *testmesh.Resources)
-	// Serve is the pod's application. It is called for each tunnel, and the
-	// tunnel is closed when it returns.
+	// ServeTunnel is the pod's application. It is called for each tunnel, and
+	// the tunnel is closed when it returns.
 	ServeTunnel func(s *Side, c *Conn)
-	// Runtime holds Envoy runtime values, such as the flush interval for spans.
-	// gowaypoint has no equivalent and ignores them.
+	// EnvoyRuntime holds Envoy runtime values, such as the flush interval for
+	// spans. gowaypoint has no equivalent and ignores them.
 	EnvoyRuntime map[string]any
 }
 
-// A Side is one of the two proxies, together with its client and destination
-// pod.
+// A Side is one of the two compared proxies, Envoy or gowaypoint, together with
+// its client and destination pod.
 type Side struct {
 	// Name is "Envoy" or "ours".
 	Name          string
@@ -150,14 +150,14 @@ func (s *Side) PodTLS() *tls.Config {
 	return c
 }
 
-// Each calls f for the Envoy side and then for the gowaypoint side.
+// ForEachSide calls f for the Envoy side and then for the gowaypoint side.
 func (l *Lab) ForEachSide(f func(*Side)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
-// EachParallel calls f for both sides concurrently and waits for both calls to
-// return.
+// ForEachSideParallel calls f for both sides concurrently and waits for both
+// calls to return.
 func (l *Lab) ForEachSideParallel(f func(*Side)) {
 	var wg sync.WaitGroup
 	l.ForEachSide(func(s *Side) { wg.Go(func() { f(s) }) })
@@ -169,8 +169,8 @@ func (s *Side) addr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.NetworkPrefix, host))
 }
 
-// Normalize replaces the side's network prefix in text with a placeholder that
-// is the same for both sides.
+// MaskNetworkPrefix replaces the side's network prefix in text with a
+// placeholder that is the same for both sides.
 func (s *Side) MaskNetworkPrefix(text string) string {
 	return strings.ReplaceAll(text, s.NetworkPrefix+".", "net.")
 }

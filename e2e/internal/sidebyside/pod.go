@@ -107,7 +107,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 // the application returns.
 func (c *Conn) Reset() { c.resetOnReturn = true }
 
-// Socket returns the tunnel as a net.Conn for use by net/http and http2
+// AsNetConn returns the tunnel as a net.Conn for use by net/http and http2
 // servers. Closing that connection has no effect. The tunnel is closed when the
 // application returns.
 func (c *Conn) AsNetConn() net.Conn { return netConnAdapter{c} }

@@ -131,7 +131,7 @@ func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 	return all, nil
 }
 
-// startControlPlane starts a control plane that serves the resources in all.
+// startControlPlane starts a control plane that serves the given xDS resources.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{
 		resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
@@ -246,10 +246,10 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	}
 }
 
-// Replace replaces the whole set of resources with all and pushes the
-// differences. Changed resources are sent in the order of all, and removals are
-// sent last. Like istiod, Replace resends the endpoints of a changed cluster,
-// because Envoy keeps using the old cluster until it receives them.
+// Replace makes the given resources the control plane's whole set, and pushes
+// the differences. Changed resources are sent in the given order, and removals
+// are sent last. Like istiod, Replace resends the endpoints of a changed
+// cluster, because Envoy keeps using the old cluster until it receives them.
 func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}
@@ -286,7 +286,8 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	return err
 }
 
-// IsSettled reports whether every response sent has been ACKed or NACKed.
+// AllResponsesAcknowledged reports whether every response sent has been ACKed
+// or NACKed.
 func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedCount.Load() == 0 }
 
 // A pendingPush holds responses for a stream to send without a preceding
@@ -397,8 +398,8 @@ func (p *ControlPlane) responseFor(
 	return resp
 }
 
-// send serializes all of rs and then sends them. If began is non-nil, it
-// receives the time at which sending starts.
+// send serializes all responses in rs and then sends them. If the channel began
+// is non-nil, it receives the time at which sending starts.
 func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv3.DeltaDiscoveryResponse) error {
 	var ready []*grpc.PreparedMsg
 	for _, r := range rs {

@@ -53,8 +53,9 @@ func (c certificateService) CreateCertificate(
 	return &securityv1.IstioCertificateResponse{CertChain: []string{string(leaf.PEM()), string(c.ca.RootPEM)}}, nil
 }
 
-// template returns the template of a workload certificate with the given
-// lifetime. If lifetime is 0 or too long, the certificate expires with the CA.
+// certificateTemplate returns the template of a workload certificate with the
+// given lifetime. If lifetime is 0 or too long, the certificate expires with
+// the CA.
 func (ca *CA) certificateTemplate(lifetime time.Duration, uris ...*url.URL) x509.Certificate {
 	template := testpki.WorkloadTemplate()
 	template.URIs = uris

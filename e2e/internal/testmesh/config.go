@@ -21,19 +21,20 @@ const ServicePort = 8080
 
 // Config holds the variable parts of the waypoint's configuration.
 type Config struct {
-	// Listen is the IP address on which the proxy serves HBONE.
+	// ListenIP is the IP address on which the proxy serves HBONE.
 	ListenIP netip.Addr
 	// VIP is the service's address. Clients name it in CONNECT requests, but no
 	// packets are sent to it.
 	VIP netip.Addr
-	// Pod is the address of the service's only endpoint. The caller must serve
-	// HBONE there.
+	// PodIP is the address of the service's only endpoint. The caller must
+	// serve HBONE there.
 	PodIP  netip.Addr
 	Policy Policy
-	// Port is the declared protocol of the service's port.
+	// PortProtocol is the declared protocol of the service's port.
 	PortProtocol PortProtocol
 	Telemetry    Telemetry
-	// Edit, if non-nil, modifies the resources before a proxy receives them.
+	// EditResources, if non-nil, modifies the resources before a proxy receives
+	// them.
 	EditResources func(*Resources)
 }
 
@@ -72,18 +73,18 @@ func (c Config) Resources() (*Resources, error) {
 // the service.
 func (c Config) Authority() string { return netip.AddrPortFrom(c.VIP, ServicePort).String() }
 
-// Address returns the address and port on which the proxy serves HBONE.
+// HBONEAddress returns the address and port on which the proxy serves HBONE.
 func (c Config) HBONEAddress() string { return netip.AddrPortFrom(c.ListenIP, HBONEPort).String() }
 
-// EachObject calls f for every JSON object in the listeners and clusters,
-// parents first. It is meant for use in [Config.Edit].
+// ForEachJSONObject calls f for every JSON object in the listeners and
+// clusters, parents first. It is meant for use in [Config.EditResources].
 func (r *Resources) ForEachJSONObject(f func(o map[string]any)) {
 	walkObjects(r.Listeners, f)
 	walkObjects(r.Clusters, f)
 }
 
-// AddFilter inserts an HTTP filter into the service's filter chain, ahead of
-// the filter whose name is before.
+// AddFilter inserts an HTTP filter into the service's filter chain. The
+// argument before names the existing filter that the new one precedes.
 func (r *Resources) AddFilter(before string, filter map[string]any) {
 	r.ForEachJSONObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
@@ -97,7 +98,7 @@ func (r *Resources) AddFilter(before string, filter map[string]any) {
 }
 
 // AddGRPCCluster adds a cluster with a single plaintext gRPC server at the
-// address at, for use by a filter that calls an external service.
+// given address, for use by a filter that calls an external service.
 func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
 	c := grpcCluster(name, at)
 	c["@type"] = typeCluster

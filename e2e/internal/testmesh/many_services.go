@@ -17,11 +17,11 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// Services is the configuration of a waypoint that serves many services with
-// one HTTP port each. Every service gets the resources that istiod sends for a
-// single service: a filter chain, a range in the filter chain matcher, a
-// cluster, its endpoints, and a workload for the pod. A test in e2e/fake
-// compares the result with the output of a real istiod.
+// ManyServicesConfig is the configuration of a waypoint that serves many
+// services with one HTTP port each. Every service gets the resources that
+// istiod sends for a single service: a filter chain, a range in the filter
+// chain matcher, a cluster, its endpoints, and a workload for the pod. A test
+// in e2e/fake compares the result with the output of a real istiod.
 type ManyServicesConfig struct {
 	Config
 	// Count is the number of services, at most [MaxServices].
@@ -229,10 +229,11 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	return startControlPlane(append(all, workloadResources(others)...))
 }
 
-// PrepareAdd returns the resources that istiod pushes when service i is added
-// to services 0 through i-1: the clusters of all services, all of
+// PrepareServiceAddition returns the resources that istiod pushes when service
+// i is added to services 0 through i-1: the clusters of all services, all of
 // main_internal, and the new pod's workload. The new endpoints are not part of
-// the push. PrepareAdd stores them in p, where the proxy subscribes to them.
+// the push. PrepareServiceAddition stores them in p, where the proxy subscribes
+// to them.
 func (m *ServiceResources) PrepareServiceAddition(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.services.PodAddr(i))
 	if err != nil {
@@ -274,7 +275,7 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 }
 
 // grpcCluster returns a static HTTP/2 cluster with a single plaintext server at
-// the address at.
+// the given address.
 func grpcCluster(name string, at netip.AddrPort) jsonObject {
 	return jsonObject{
 		"name": name, "type": "STATIC", "connect_timeout": "5s",

@@ -10,7 +10,7 @@ import (
 //go:embed testdata/tcp-chain.json
 var tcpChainTemplate string
 
-// Port is the protocol of a service's port, as declared by its name or
+// PortProtocol is the protocol of a service's port, as declared by its name or
 // appProtocol.
 type PortProtocol int
 
@@ -27,8 +27,8 @@ const (
 	TCP
 )
 
-// renameResources returns the JSON string resources with the protocol of p in
-// the names of its filter chains and clusters.
+// withProtocolInNames returns the JSON string resources with the protocol of p
+// in the names of its filter chains and clusters.
 func (p PortProtocol) withProtocolInNames(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,

@@ -73,9 +73,10 @@ func (c *container) supervise(ctx context.Context) {
 	}
 }
 
-// pull simulates the image pull and reports whether the container may start. It
-// waits for the image's PullTime. For an unknown image, it reports ErrImagePull
-// and then ImagePullBackOff until the pod is deleted, as a kubelet does.
+// pullImage simulates the image pull and reports whether the container may
+// start. It waits for the image's PullTime. For an unknown image, it reports
+// ErrImagePull and then ImagePullBackOff until the pod is deleted, as a kubelet
+// does.
 func (c *container) pullImage(ctx context.Context) bool {
 	wait := func(done <-chan time.Time) bool {
 		select {
@@ -249,8 +250,8 @@ func (c *container) start() (*process, error) {
 	return p, nil
 }
 
-// prepare computes the container's process specification and mounts its root
-// directory.
+// prepareProcess computes the container's process specification and mounts its
+// root directory.
 func (c *container) prepareProcess() (processSpec, error) {
 	image, err := c.pod.runner.image(c.spec.Image)
 	if err != nil {

@@ -28,7 +28,7 @@ type downwardAPI struct {
 	hostIP netip.Addr
 }
 
-// field resolves a downward API path such as metadata.labels['app'].
+// resolveFieldRef resolves a downward API path such as metadata.labels['app'].
 func (f downwardAPI) resolveFieldRef(path string) (string, error) {
 	if name, ok := parseSubscript(path, "metadata.labels"); ok {
 		return f.pod.Labels[name], nil
@@ -68,8 +68,8 @@ func parseSubscript(path, field string) (name string, ok bool) {
 	return strings.CutSuffix(rest, "']")
 }
 
-// formatMap formats m like the downward API's labels and annotations files,
-// with one sorted key="escaped value" line per entry.
+// formatDownwardAPIMap formats m like the downward API's labels and annotations
+// files, with one sorted key="escaped value" line per entry.
 func formatDownwardAPIMap(m map[string]string) string {
 	lines := make([]string, 0, len(m))
 	for k, v := range m {
@@ -79,8 +79,8 @@ func formatDownwardAPIMap(m map[string]string) string {
 	return strings.Join(lines, "\n")
 }
 
-// resource resolves a resourceFieldRef for container c. The result is the
-// quantity divided by the divisor, rounded up.
+// resolveResourceFieldRef resolves a resourceFieldRef for container c. The
+// result is the quantity divided by the divisor, rounded up.
 func (f downwardAPI) resolveResourceFieldRef(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
 	kind, name, _ := strings.Cut(ref.Resource, ".")
 	var list corev1.ResourceList

@@ -78,7 +78,7 @@ func (p *pod) stop(grace time.Duration) {
 	}
 }
 
-// snapshot returns the current downward API view of the pod.
+// downwardAPIView returns the current downward API view of the pod.
 func (p *pod) downwardAPIView() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -82,8 +82,8 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 	return p, nil
 }
 
-// maxHostname is the longest host name that Linux accepts. A kubelet truncates
-// pod names to this length.
+// maxHostnameLength is the longest host name that Linux accepts. A kubelet
+// truncates pod names to this length.
 const maxHostnameLength = 63
 
 // withHostname calls start while the current thread is in a new UTS namespace
@@ -105,10 +105,10 @@ func withHostname(hostname string, start func() error) error {
 	return errors.Join(err, unix.Setns(int(home.Fd()), unix.CLONE_NEWUTS))
 }
 
-// outputPipe returns the write end of a pipe that is copied to the writer to,
-// and a channel that is closed when the copy has finished. The pipe is owned by
-// the process's user, because programs such as Envoy reopen it as /dev/stdout,
-// which requires permission.
+// outputPipe returns the write end of a pipe whose data is copied to the given
+// writer, and a channel that is closed when the copy has finished. The pipe is
+// owned by the process's user, because programs such as Envoy reopen it as
+// /dev/stdout, which requires permission.
 func (s processSpec) outputPipe(to io.Writer) (*os.File, <-chan struct{}, error) {
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -27,11 +27,11 @@ type Image struct {
 	PullTime time.Duration
 }
 
-// defaultPath is the PATH that images typically set.
+// defaultPathEnv is the PATH that images typically set.
 const defaultPathEnv = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// boundDevices lists the devices that are bind-mounted from the machine into
-// each root directory.
+// bindMountedDevices lists the devices that are bind-mounted from the machine
+// into each root directory.
 var bindMountedDevices = []string{"null", "zero", "full", "random", "urandom"}
 
 // mountRoot builds the root directory of container c at dir. It contains the

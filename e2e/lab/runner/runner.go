@@ -36,7 +36,7 @@ type Runner struct {
 	// Images holds the available images, keyed by the exact value of a
 	// container's image field.
 	Images map[string]Image
-	// Hosts holds additional lines for each pod's /etc/hosts.
+	// ExtraHostsEntries holds additional lines for each pod's /etc/hosts.
 	ExtraHostsEntries string
 	// Nameserver is the DNS server for pods, which get the same search domains
 	// as from a kubelet. If it is the zero value, pods have no DNS.
@@ -44,9 +44,9 @@ type Runner struct {
 	// Env holds environment variables for all containers, such as those with
 	// which a kubelet announces the API server's address.
 	Env []string
-	// Attach, if non-nil, does the work of a CNI plugin and a node proxy. It is
-	// called after a pod has its network and before its containers start, and
-	// is retried until it succeeds. The returned detach function is called
+	// AttachPod, if non-nil, does the work of a CNI plugin and a node proxy. It
+	// is called after a pod has its network and before its containers start,
+	// and is retried until it succeeds. The returned detach function is called
 	// after the containers have exited.
 	AttachPod func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
 	Logf      func(format string, args ...any)
@@ -59,7 +59,7 @@ type Runner struct {
 	wg        sync.WaitGroup
 }
 
-// An Exit describes how a container's process exited.
+// A ContainerExit describes how a container's process exited.
 type ContainerExit struct {
 	Code int // 128+n for signal n
 	// SignaledAt is when the process was sent SIGTERM because its pod was

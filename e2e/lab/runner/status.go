@@ -64,7 +64,7 @@ func (p *pod) deleteFromAPI(ctx context.Context) {
 }
 
 // status returns the pod's current status. Conditions that have not changed
-// keep their transition times from before.
+// keep the transition times that they have in the previous status.
 func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()

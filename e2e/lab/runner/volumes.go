@@ -162,8 +162,8 @@ func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenP
 	return s.tokens[p.Audience], nil
 }
 
-// dataLink is the name of the symlink through which all files of a volume are
-// linked, so that a single rename updates all of them.
+// volumeDataSymlink is the name of the symlink through which all files of a
+// volume are linked, so that a single rename updates all of them.
 const volumeDataSymlink = "..data"
 
 // writeVolumeAtomically replaces the contents of the volume at dir with files.

@@ -12,8 +12,8 @@
 //     directly to a pod, reuses the connection, and switches to a new one when
 //     the peer sends GOAWAY.
 //   - [Outbound] is the source side for programs that are unaware of the mesh.
-//     It accepts their redirected connections (see [Capture]) and routes each
-//     one according to a [Directory], which istiod populates.
+//     It accepts their redirected connections (see [CaptureTraffic]) and routes
+//     each one according to a [MeshConfigStore], which istiod populates.
 //
 // The package is for tests and favors readability. It uses [hbonepeer.Conn] on
 // the wire, which is as strict as a real ztunnel. It does not support multiple

@@ -7,13 +7,13 @@ import (
 	"net/netip"
 )
 
-// InboundPort is the port to which [Capture] redirects connections that reach a
-// pod from outside the mesh.
+// InboundPort is the port to which [CaptureTraffic] redirects connections that
+// reach a pod from outside the mesh.
 const InboundPort = 15006
 
-// Inbound is the destination side for clients outside the mesh. It forwards
-// their connections to the application if the policies allow clients without an
-// identity.
+// Inbound is the part of a simulated ztunnel that accepts connections from
+// clients outside the mesh. It forwards them to the application if the policies
+// allow clients without an identity.
 type Inbound struct {
 	MeshConfig *MeshConfigStore
 	// Dial connects to the application at address, an IP:port.

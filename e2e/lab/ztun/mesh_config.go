@@ -15,14 +15,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// AddressType is the xDS type URL of the service and workload resources that
+// AddressTypeURL is the xDS type URL of the service and workload resources that
 // istiod sends to a ztunnel.
 const AddressTypeURL = "type.googleapis.com/istio.workload.Address"
 
-// A Directory holds the configuration that istiod sends to a ztunnel: the
+// A MeshConfigStore holds the configuration that istiod sends to a ztunnel: the
 // services, workloads and L4 policies of the mesh. It is the handler for an xDS
-// client with wildcard subscriptions to [AddressType] and [PolicyType]. It
-// supports only a single network. It is safe for concurrent use.
+// client with wildcard subscriptions to [AddressTypeURL] and [PolicyTypeURL].
+// It supports only a single network. It is safe for concurrent use.
 type MeshConfigStore struct {
 	mu            sync.RWMutex
 	services      map[string]*workloadapi.Service // all three maps are keyed by resource name
@@ -82,10 +82,10 @@ type Hop struct {
 	PeerIdentity string // the identity that the next hop must present
 }
 
-// Route returns the next hop for a connection to the address to, as ztunnel
-// would choose it. If the service or workload at that address has a waypoint,
-// the next hop is the waypoint. Otherwise it is the workload, or any healthy
-// workload of the service. An address that is not in the mesh is passed
+// NextHop returns the next hop for a connection to the given address, as
+// ztunnel would choose it. If the service or workload at that address has a
+// waypoint, the next hop is the waypoint. Otherwise it is the workload, or any
+// healthy workload of the service. An address that is not in the mesh is passed
 // through, as is every address if d is nil.
 func (d *MeshConfigStore) NextHop(to netip.AddrPort) (Hop, error) {
 	if d == nil {
@@ -132,9 +132,9 @@ func (d *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Service
 	return found
 }
 
-// Lookup returns the addresses of the service named host, or of its healthy
+// LookupHost returns the addresses of the service named host, or of its healthy
 // pods if it is headless, and reports whether the service exists. If no service
-// has that exact name, Lookup tries wildcard names such as *.example.com.
+// has that exact name, LookupHost tries wildcard names such as *.example.com.
 func (d *MeshConfigStore) LookupHost(host string) (addresses []netip.Addr, ok bool) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -195,7 +195,8 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	return s.Waypoint
 }
 
-// hopViaWaypoint returns a hop to waypoint, with to as the CONNECT authority.
+// hopViaWaypoint returns a hop to waypoint whose CONNECT authority is the given
+// destination address.
 func (d *MeshConfigStore) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()

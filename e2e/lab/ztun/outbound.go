@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// OutboundPort is the port to which [Capture] redirects a pod's outbound
-	// connections.
+	// OutboundPort is the port to which [CaptureTraffic] redirects a pod's
+	// outbound connections.
 	OutboundPort = 15001
 	// BypassMark is the packet mark that exempts the proxy's own connections
 	// from redirection.
@@ -37,9 +37,9 @@ const captureAllRules = `*nat
 COMMIT
 `
 
-// Capture redirects the inbound and outbound TCP connections of the current
-// network namespace, except for connections from node. It may be called more
-// than once. It requires iptables.
+// CaptureTraffic redirects the inbound and outbound TCP connections of the
+// current network namespace, except for connections from node. It may be called
+// more than once. It requires iptables.
 func CaptureTraffic(node netip.Addr) error {
 	return restoreIptables(fmt.Sprintf(captureAllRules, BypassMark, OutboundPort, InboundPort, node, HBONEPort))
 }
@@ -52,8 +52,8 @@ const capturePrefixRules = `*nat
 COMMIT
 `
 
-// CapturePrefix is like [Capture] but redirects only outbound connections to
-// addresses in block.
+// CaptureOutboundPrefix is like [CaptureTraffic] but redirects only outbound
+// connections to addresses in block.
 func CaptureOutboundPrefix(block netip.Prefix) error {
 	return restoreIptables(fmt.Sprintf(capturePrefixRules, BypassMark, OutboundPort, block))
 }
@@ -80,9 +80,10 @@ func BypassDialer() *net.Dialer {
 	}}
 }
 
-// Outbound is the source side for programs that are unaware of the mesh. It
-// accepts the redirected connections of a pod and forwards each, with the pod's
-// identity, to the next hop that the [Directory] chooses.
+// Outbound is the client-side part of a simulated ztunnel, for programs that
+// are unaware of the mesh. It accepts the redirected connections of a pod and
+// forwards each, with the pod's identity, to the next hop that the
+// [MeshConfigStore] chooses.
 type Outbound struct {
 	Identity   *Identity
 	MeshConfig *MeshConfigStore
@@ -120,8 +121,8 @@ func (o *Outbound) serve(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// Connect opens a connection to the address to, as a program in the pod would.
-// The route follows the current state of the directory.
+// Connect opens a connection to the given address, as a program in the pod
+// would. The route follows the current mesh configuration.
 func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	hop, err := o.MeshConfig.NextHop(to)
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// podIP is the address of the pod that backs the services of newTestDirectory,
+// podIP is the address of the pod that backs the services of newTestMeshConfig,
 // including the waypoint. nodeIP is the address of its node.
 var podIP, nodeIP = netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.0.1")
 
-// newTestDirectory returns a directory with services and workloads of each
-// kind, with and without a waypoint.
+// newTestMeshConfig returns a mesh configuration with services and workloads of
+// each kind, with and without a waypoint.
 func newTestMeshConfig() *MeshConfigStore {
 	ip := func(text string) []*workloadapi.NetworkAddress {
 		return []*workloadapi.NetworkAddress{{Address: netip.MustParseAddr(text).AsSlice()}}

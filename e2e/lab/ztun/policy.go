@@ -10,11 +10,11 @@ import (
 	"istio.io/istio/pkg/workloadapi/security"
 )
 
-// PolicyType is the xDS type URL of the L4 policies that istiod derives from
+// PolicyTypeURL is the xDS type URL of the L4 policies that istiod derives from
 // AuthorizationPolicy and PeerAuthentication resources for ztunnel.
 const PolicyTypeURL = "type.googleapis.com/istio.security.Authorization"
 
-// A Connection holds the attributes of a connection that L4 policies are
+// A ConnAttributes holds the attributes of a connection that L4 policies are
 // evaluated against.
 type ConnAttributes struct {
 	// Principal is the client's identity in the form
@@ -31,8 +31,8 @@ type admittedConn struct {
 	terminate func()
 }
 
-// Admit evaluates the policies for c, as ztunnel does, and returns an error if
-// they deny it. If c is allowed and a later change denies it, terminate is
+// AdmitConn evaluates the policies for c, as ztunnel does, and returns an error
+// if they deny it. If c is allowed and a later change denies it, terminate is
 // called, unless release has been called first.
 func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release func(), err error) {
 	d.mu.Lock()
@@ -52,7 +52,7 @@ func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release
 	}, nil
 }
 
-// recheckAdmitted terminates the admitted connections that the policies no
+// recheckAdmittedConns terminates the admitted connections that the policies no
 // longer allow. The caller must hold d.mu.
 func (d *MeshConfigStore) recheckAdmittedConns() {
 	for a := range d.admittedConns {

@@ -26,11 +26,11 @@ import (
 // gap.
 type Pool struct {
 	Identity *Identity
-	// Peer is the identity that the next hop must have. If it is empty, any
-	// identity in the mesh is accepted.
+	// PeerIdentity is the identity that the next hop must have. If it is empty,
+	// any identity in the mesh is accepted.
 	PeerIdentity string
-	// Address returns the IP:15008 address of the next hop. It is called for
-	// every tunnel, because ztunnel learns immediately when an endpoint is
+	// ResolveNextHop returns the IP:15008 address of the next hop. It is called
+	// for every tunnel, because ztunnel learns immediately when an endpoint is
 	// removed. Connections are pooled by address.
 	ResolveNextHop func(context.Context) (string, error)
 	// Dial opens a TCP connection from the pod's network namespace.
@@ -94,7 +94,7 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	return c.Open(authority)
 }
 
-// openOnExisting opens a stream on the current connection to address. It
+// openOnExistingConn opens a stream on the current connection to address. It
 // returns nil if there is no such connection or the connection accepts no more
 // streams.
 func (p *Pool) openOnExistingConn(address, authority string) *hbonepeer.Stream {
@@ -130,8 +130,8 @@ func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error)
 	return &pooledConn{c, leaf}, nil
 }
 
-// Certificate returns the certificate that the next hop presented on the most
-// recent connection, or nil if there is no connection.
+// PeerCertificate returns the certificate that the next hop presented on the
+// most recent connection, or nil if there is no connection.
 func (p *Pool) PeerCertificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,8 +154,8 @@ func (p *Pool) ConnCounts() (goneAway, all int) {
 	return goneAway, len(p.conns)
 }
 
-// Reset stops using the current connections for new tunnels, so that the next
-// tunnel performs a new handshake.
+// RetireConns stops using the current connections for new tunnels, so that the
+// next tunnel performs a new handshake.
 func (p *Pool) RetireConns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,7 +34,7 @@ type Server struct {
 	// because they do not know the local addresses. If it is nil, such requests
 	// are rejected.
 	ResolveService func(ctx context.Context, authority string) (address string, ok bool)
-	// Directory holds the policies. If it is nil, all clients are allowed.
+	// MeshConfig holds the policies. If it is nil, all clients are allowed.
 	MeshConfig *MeshConfigStore
 	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -46,8 +46,8 @@ type Server struct {
 // Serve accepts connections until listener is closed, and then closes them.
 func (s *Server) Serve(listener net.Listener) error { return acceptLoop(listener, s.serveConn) }
 
-// Peers returns the client identity of each tunnel that has been opened,
-// including duplicates.
+// PeerIdentities returns the client identity of each tunnel that has been
+// opened, including duplicates.
 func (s *Server) PeerIdentities() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

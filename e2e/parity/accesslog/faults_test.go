@@ -35,8 +35,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 var printDifferences = flag.Bool("differences", false,
 	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
-// faultOperators lists the format operators that describe how a request failed.
-// Log lines are matched to requests by the client's port.
+// failureLogOperators lists the format operators that describe how a request
+// failed. Log lines are matched to requests by the client's port.
 var failureLogOperators = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
 	"UPSTREAM_TRANSPORT_FAILURE_REASON",
@@ -496,8 +496,8 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	t.Run("flags", func(t *testing.T) { compareFaultLogs(t, all, lab, ports) })
 }
 
-// compareFaults compares the values of [faultOperators] in the two sides' log
-// lines for each fault.
+// compareFaultLogs compares the values of [failureLogOperators] in the two
+// sides' log lines for each fault.
 func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)

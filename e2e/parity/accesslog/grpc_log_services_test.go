@@ -29,7 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// serviceLoggers returns the HTTP and TCP gRPC access loggers and an
+// grpcServiceLoggers returns the HTTP and TCP gRPC access loggers and an
 // OpenTelemetry logger. All of them send to the same [logService].
 func grpcServiceLoggers() []any {
 	tags := []any{
@@ -190,7 +190,8 @@ func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) 
 	return true
 }
 
-// flatten stores each leaf value of v in into under its dotted path, such as
+// flattenJSON stores each leaf value of the decoded JSON value v in the map
+// leaves, under its dotted path, such as
 // commonProperties.responseFlags.noRouteFound. The path of an attribute
 // contains the attribute's key instead of its index.
 func flattenJSON(leaves map[string]string, at string, v any) {
@@ -212,13 +213,13 @@ func flattenJSON(leaves map[string]string, at string, v any) {
 	}
 }
 
-// varyingFields matches the fields that are compared only for presence. These
-// are times, IDs, ports, and sizes that depend on compression or timing.
+// varyingFieldPattern matches the fields that are compared only for presence.
+// These are times, IDs, ports, and sizes that depend on compression or timing.
 var varyingFieldPattern = regexp.MustCompile(
 	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
-// compareServices compares the entries that the two sides sent to their log
-// services.
+// compareLogServiceEntries compares the entries that the two sides sent to
+// their log services.
 func compareLogServiceEntries(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
 ) {

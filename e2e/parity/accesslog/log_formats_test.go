@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// formatShapes holds the log formats from testdata/shapes.txt. It is set before
-// the proxies start.
+// wholeLogFormats holds the log formats from testdata/shapes.txt. It is set
+// before the proxies start.
 var wholeLogFormats []string
 
 func readLogFormats(t *testing.T) (all []string) {
@@ -35,8 +35,8 @@ func formatLogPath(s *sidebyside.Side, i int, omit bool) string {
 	return filepath.Join(s.Dir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
-// shapeLoggers returns two loggers for each of the [formatShapes], with and
-// without omit_empty_values. Each log line begins with the client's port.
+// logFormatLoggers returns two loggers for each of the [wholeLogFormats], with
+// and without omit_empty_values. Each log line begins with the client's port.
 func logFormatLoggers(s *sidebyside.Side) (all []any) {
 	for i, shape := range wholeLogFormats {
 		for _, omit := range []bool{false, true} {

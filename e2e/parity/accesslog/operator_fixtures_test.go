@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// operatorFile is the file with a fixture for each format operator. Its header
-// describes the format.
+// operatorFixtureFile is the file with a fixture for each format operator. Its
+// header describes the format.
 const operatorFixtureFile = "testdata/operators.txt"
 
 // An operatorFixture is a format operator with its parameters, and the values
@@ -27,8 +27,8 @@ type operatorFixture struct {
 	differenceReason []string          // comment that explains the difference
 }
 
-// normalizers maps each fixture class to a function that masks the parts of a
-// value that vary between runs.
+// logValueNormalizers maps each fixture class to a function that masks the
+// parts of a value that vary between runs.
 var logValueNormalizers = map[string]func(string) string{
 	"": func(v string) string { return v },
 	// A number can have any length. On a busy machine, Envoy even logs negative
@@ -115,8 +115,8 @@ func readFixtures(t *testing.T) []*operatorFixture {
 	return all
 }
 
-// want returns the values that Envoy and gowaypoint are expected to log for the
-// named request.
+// wantValues returns the values that Envoy and gowaypoint are expected to log
+// for the named request.
 func (f *operatorFixture) wantValues(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValues[request]
 	if !ok {
@@ -130,7 +130,7 @@ func (f *operatorFixture) wantValues(request string) (envoyValue, waypointValue 
 	return envoyValue, waypointValue
 }
 
-// writeFixtures rewrites [operatorFile] with the current values of all
+// writeFixtures rewrites [operatorFixtureFile] with the current values of all
 // fixtures.
 func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 	t.Helper()
@@ -152,7 +152,8 @@ func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 			writeValues(&b, "ours, ", f.waypointValues, requests)
 		}
 	}
-	if err := os.WriteFile(operatorFixtureFile, b.Bytes(), 0o644); err != nil { // the file is checked in
+	// The file is checked in.
+	if err := os.WriteFile(operatorFixtureFile, b.Bytes(), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

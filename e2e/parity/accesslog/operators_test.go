@@ -43,8 +43,8 @@ var http2Requests = map[string]bool{
 // without HBONE. They are fixed, so that both sides log the same values.
 const http2Port, tlsPort = 8081, 8443
 
-// logForms lists the four variants of a log format, namely JSON and text, each
-// with and without omit_empty_values.
+// logFormatVariants lists the four variants of a log format, namely JSON and
+// text, each with and without omit_empty_values.
 var logFormatVariants = []struct {
 	name       string
 	json, omit bool
@@ -60,8 +60,8 @@ const valueSeparator = " ¦ "
 // start.
 var operatorFixtures []*operatorFixture
 
-// operatorLoggers returns a logger for each of the [logForms]. Each logs every
-// operator to a separate file.
+// operatorLoggers returns a logger for each of the [logFormatVariants]. Each
+// logs every operator to a separate file.
 func operatorLoggers(s *sidebyside.Side) (all []any) {
 	for _, form := range logFormatVariants {
 		var names []string

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// A filterGroup is a filter chain together with the requests that are sent
+// A filterChainCase is a filter chain together with the requests that are sent
 // through it.
 type filterChainCase struct {
 	Name    string       `json:"name"`
@@ -178,7 +178,7 @@ func (l *singleConnListener) onConnState(_ net.Conn, s http.ConnState) {
 func (l *singleConnListener) Close() error   { return nil }
 func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// sendRequest sends a request in the format of [filterGroup.Requests] and
+// sendRequest sends a request in the format of [filterChainCase.Requests] and
 // returns the response's status, headers, trailers and body.
 func sendRequest(client *http.Client, request string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""

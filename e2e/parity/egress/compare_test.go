@@ -27,7 +27,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// An originationCase is an entry of testdata/cases.yaml.
+// A tlsOriginationCase is an entry of testdata/cases.yaml. It has the settings
+// of a cluster that originates TLS, and the requests to send to that cluster.
 type tlsOriginationCase struct {
 	Name                     string
 	HTTP2                    bool `json:"http2"`

@@ -35,8 +35,8 @@ type tokenSpec struct {
 	// DeclaredAlg, if set, is the algorithm to put in the header of a token
 	// that is actually signed with ES256.
 	DeclaredAlg string `json:"says"`
-	// Sections, if set, are encoded and joined to form the token, and the other
-	// fields are ignored. Such a token has no valid signature.
+	// RawSegments, if set, are encoded and joined to form the token, and the
+	// other fields are ignored. Such a token has no valid signature.
 	RawSegments []string `json:"sections"`
 }
 
@@ -119,7 +119,7 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 	return text
 }
 
-// issueMislabeled returns a token whose header declares a different algorithm
+// issueWithWrongAlg returns a token whose header declares a different algorithm
 // than the one used to sign it.
 func (i tokenIssuer) issueWithWrongAlg(t *testing.T, k tokenSpec) string {
 	t.Helper()
@@ -138,8 +138,8 @@ func (i tokenIssuer) issueWithWrongAlg(t *testing.T, k tokenSpec) string {
 
 var placeholderPattern = regexp.MustCompile(`\$\{[^}]+\}`)
 
-// expand replaces each ${NAME} in text with the named token, and each ${keys
-// ALG...} with a JWKS.
+// expandPlaceholders replaces each ${NAME} in text with the named token, and
+// each ${keys ALG...} with a JWKS.
 func (i tokenIssuer) expandPlaceholders(t *testing.T, text string, tokens map[string]string) string {
 	return placeholderPattern.ReplaceAllStringFunc(text, func(s string) string {
 		s = s[2 : len(s)-1]
@@ -153,7 +153,8 @@ func (i tokenIssuer) expandPlaceholders(t *testing.T, text string, tokens map[st
 	})
 }
 
-// expandAll applies [tokenIssuer.expand] to every string nested in v.
+// expandNestedPlaceholders applies [tokenIssuer.expandPlaceholders] to every
+// string nested in v.
 func (i tokenIssuer) expandNestedPlaceholders(t *testing.T, v any) any {
 	switch v := v.(type) {
 	case string:

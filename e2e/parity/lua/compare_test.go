@@ -85,7 +85,7 @@ func serveCallout(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// languageCases returns a case for each expression in the Lua filter's
+// luaExpressionCases returns a case for each expression in the Lua filter's
 // testdata/language.txt.
 func luaExpressionCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()

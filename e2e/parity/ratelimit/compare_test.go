@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// A limitCase is an entry of testdata/cases.yaml. It has a route and the
+// A rateLimitCase is an entry of testdata/cases.yaml. It has a route and the
 // requests to send to it.
 type rateLimitCase struct {
 	Name string `json:"name"`
@@ -58,7 +58,7 @@ type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	responses map[string]jsonObject
 	mu        sync.Mutex
-	// received is keyed by request ID, which is the last entry of the last
+	// requestsByID is keyed by request ID, which is the last entry of the last
 	// descriptor.
 	requestsByID map[string]string
 }
@@ -97,8 +97,8 @@ const (
 	localFilter, globalFilter                     = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
 	localRateLimitTypeURL, globalRateLimitTypeURL = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
 		"type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
-	// idHeader carries the ID that identifies a request to the rate limit
-	// service. Each case has a limit whose last action reads this header.
+	// requestIDHeader carries the ID that identifies a request to the rate
+	// limit service. Each case has a limit whose last action reads this header.
 	requestIDHeader = "x-id"
 )
 
@@ -174,7 +174,7 @@ var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-
 	"Retry-After", "Content-Type",
 	"Grpc-Status", "Grpc-Message", "X-Added", "X-Service"}
 
-// sendRequest sends a request in the format of [limitCase.Requests], tagged
+// sendRequest sends a request in the format of [rateLimitCase.Requests], tagged
 // with id, and returns the response's status, body and [comparedHeaders].
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	words := strings.Fields(request)

@@ -29,7 +29,7 @@ type routingScenario struct {
 	// Manager and Routes hold fields to set on the connection manager and on
 	// its route configuration.
 	Manager, Routes jsonObject
-	// Deny lists the paths that an authorization policy denies.
+	// DeniedPaths lists the paths that an authorization policy denies.
 	DeniedPaths []string `json:"deny"`
 	// Each case has a route match and requests of the form "header=value ...
 	// /path". An underscore in a header value represents a space.

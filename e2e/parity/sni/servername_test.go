@@ -48,7 +48,7 @@ func clientHello(name string) string {
 	return h.written.String()
 }
 
-// splitRecords splits a ClientHello into TLS records of n bytes each.
+// splitIntoTLSRecords splits a ClientHello into TLS records of n bytes each.
 func splitIntoTLSRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {

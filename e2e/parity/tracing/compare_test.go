@@ -89,9 +89,9 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// unexpectedDifferences returns the differences that known does not list. Each
-// consists of the request name, the key that differs, Envoy's value and
-// gowaypoint's value.
+// unexpectedDifferences returns the differences between the two proxies that
+// are not in the list of known differences. Each consists of the request name,
+// the key that differs, Envoy's value and gowaypoint's value.
 func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*trafficRecorder,
 	responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.ExpectedDifferences,
@@ -243,9 +243,10 @@ var (
 	hexIDPattern = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
 )
 
-// idPlaceholders returns a replacer for the IDs in values that a proxy
-// generated, so that the two proxies' values can be compared. Each placeholder
-// names the ID's role and length. IDs that occur in given are not replaced.
+// idPlaceholders returns a replacer for the trace, span and request IDs in
+// values that a proxy generated, so that the two proxies' values can be
+// compared. Each placeholder names the ID's role and length. IDs that occur in
+// the string named given are not replaced.
 func idPlaceholders(values map[string]string, given string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}

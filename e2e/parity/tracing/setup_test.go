@@ -35,12 +35,13 @@ type jsonObject = map[string]any
 type tracingConfig struct {
 	name    string
 	tracing jsonObject
-	// requestID is the configuration of request_id_extension. If it is nil,
-	// istiod's default is used.
+	// requestIDExtension is the configuration of request_id_extension. If it is
+	// nil, istiod's default is used.
 	requestIDExtension jsonObject
 	// filters are inserted before the existing HTTP filters.
 	filters []any
-	// hcm holds fields that override those of the HttpConnectionManager.
+	// hcmOverrides holds fields that override those of the
+	// HttpConnectionManager.
 	hcmOverrides jsonObject
 	// http2 makes the clients and the backend use HTTP/2.
 	http2 bool
@@ -185,7 +186,7 @@ const caseHeader = "x-case"
 // mirroredSuffix is appended to the name of a mirrored request.
 const mirroredSuffix = " mirrored"
 
-// A recorder stores the requests and spans that one side's backend,
+// A trafficRecorder stores the requests and spans that one side's backend,
 // authorization service and collectors received.
 type trafficRecorder struct {
 	mu              sync.Mutex
@@ -206,8 +207,8 @@ func (s *trafficRecorder) recordRequest(r *http.Request) {
 	s.requestCounts[name]++
 }
 
-// recordCheck stores the headers h that the authorization service received for
-// the named request.
+// recordExtAuthzCheck stores the headers h that the authorization service
+// received for the named request.
 func (s *trafficRecorder) recordExtAuthzCheck(name string, h http.Header) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// logFlags holds the flags that describe the format of access logs.
+// accessLogFlags holds the flags that describe the format of access logs.
 type accessLogFlags struct {
 	format string
 	fields map[string]string

@@ -131,9 +131,9 @@ func encodeJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// printAndExit prints r in the given output format, using the function text for
-// the text format. It returns nil for ALLOW, and otherwise an error that
-// carries the exit code.
+// printAndExit prints r in the given output format, and calls writeText if that
+// format is text. It returns nil for ALLOW, and otherwise an error that carries
+// the exit code.
 func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText func(io.Writer, *checkResult)) error {
 	if output == "json" {
 		if err := writeJSON(cmd, r); err != nil {
@@ -158,7 +158,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 	return nil
 }
 
-// writeCheck writes the short text output of "waypoint authz check": the
+// writeCheckResult writes the short text output of "waypoint authz check": the
 // decision and its reason.
 func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
@@ -169,7 +169,7 @@ func writeCheckResult(w io.Writer, r *checkResult) {
 	}
 }
 
-// writePossibilities writes the condition and the decision of each possible
+// writePossibleDecisions writes the condition and the decision of each possible
 // outcome of a DEPENDS result.
 func writePossibleDecisions(w io.Writer, r *checkResult) {
 	for i := range r.PossibleDecisions {

@@ -78,8 +78,9 @@ func decisionFromProxies(r *checkResult) string {
 	return out
 }
 
-// runForResult runs a command and returns its decoded JSON output and its exit
-// code. If the command fails with an input error, the result is the zero value.
+// runForCheckResult runs a command and returns its decoded JSON output and its
+// exit code. If the command fails with an input error, the result is the zero
+// value.
 func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
 	t.Helper()
 	var out bytes.Buffer
@@ -104,8 +105,8 @@ func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
 	return r, code
 }
 
-// checkFlags returns the arguments for check or explain that evaluate q against
-// file.
+// checkArgsForQuery returns the arguments for check or explain that evaluate q
+// against file.
 func checkArgsForQuery(file string, q meshgen.TargetedQuery) []string {
 	args := append([]string{"-f", file}, q.CheckCommandArgs()...)
 	if q.For != "" {

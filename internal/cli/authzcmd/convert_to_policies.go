@@ -296,9 +296,9 @@ func chainTarget(c *manifest.FilterChain) istio.Object {
 	return istio.Object{}
 }
 
-// writeRecoveredJSON writes the policies to w as a Kubernetes List. It omits
-// rules that cannot be expressed as an AuthorizationPolicy and returns an error
-// for them.
+// writeRecoveredPoliciesJSON writes the policies to w as a Kubernetes List. It
+// omits rules that cannot be expressed as an AuthorizationPolicy and returns an
+// error for them.
 func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
 	items := []any{}
 	var problems []error

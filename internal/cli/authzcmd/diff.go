@@ -47,11 +47,12 @@ type diffRun struct {
 	// uncomparedTargets has a message for each target that was not compared
 	// because its enforcing proxies could not be determined.
 	uncomparedTargets []string
-	// skipped lists the unevaluated input files that differ between the two
-	// sides or that could hide the effect of a change.
+	// skippedFiles lists the unevaluated input files that differ between the
+	// two sides or that could hide the effect of a change.
 	skippedFiles skippedInput
-	// clients are additional identities to test, because their requests may
-	// pass other proxies than those of the clients that the policies name.
+	// extraClientIdentities are additional identities to test, because their
+	// requests may pass other proxies than those of the clients that the
+	// policies name.
 	extraClientIdentities []string
 }
 
@@ -271,8 +272,8 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 	return nil
 }
 
-// buildReport compares the two sets in r.sets and returns the formatted output
-// and the exit code.
+// buildReport compares the old and the new resources in r.manifestSets and
+// returns the formatted output and the exit code.
 func (r *diffRun) buildReport() (*variantReport, error) {
 	var err error
 	for i, set := range r.manifestSets {
@@ -320,9 +321,10 @@ func hasChanges(found []*targetDiff) bool {
 	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
 }
 
-// skippedChanges returns the skipped input that differs between the two sides.
-// It adds unchanged skipped input that applies to the same target as an edited
-// policy, because that can hide the effect of the edit.
+// skippedChanges returns the unevaluated input files that differ between the
+// old and the new input. It also returns unchanged unevaluated files that apply
+// to the same target as an edited policy, because they can hide the effect of
+// the edit.
 func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
@@ -459,8 +461,8 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// A targetKey is the result of [policydiff.ComparisonKey] for one target and
-// protocol.
+// A targetComparisonKey is the result of [policydiff.ComparisonKey] for one
+// target and protocol.
 type targetComparisonKey struct {
 	target, key      string
 	isTCP, unchanged bool
@@ -478,8 +480,8 @@ func (r *diffRun) comparisonKeys(target string) (out []targetComparisonKey) {
 	return out
 }
 
-// parallelMap calls f for each element of all, using all CPUs, and returns the
-// results in the same order.
+// parallelMap calls f for each element of the input slice, using all CPUs, and
+// returns the results in the same order.
 func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	out := make([]Out, len(all))
 	var next atomic.Int64
@@ -518,9 +520,9 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 	return out
 }
 
-// tcpModes returns the protocols to compare for the named target, as false for
-// HTTP and true for TCP. It returns both if the target is a Service in the
-// input that has both kinds of port.
+// protocolsToCompare returns the protocols to compare for the named target, as
+// false for HTTP and true for TCP. It returns both if the target is a Service
+// in the input that has both kinds of port.
 func (r *diffRun) protocolsToCompare(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:

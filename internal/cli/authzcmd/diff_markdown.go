@@ -13,8 +13,8 @@ import (
 // and GitLab truncate long comments.
 const maxTableRows = 50
 
-// A changeRow is one row of a Markdown table: a decision change and the targets
-// that it applies to.
+// A decisionChangeRow is one row of a Markdown table: a decision change and the
+// targets that it applies to.
 type decisionChangeRow struct {
 	*targetDiff
 	*policydiff.DecisionChange

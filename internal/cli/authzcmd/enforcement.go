@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// An enforcement lists the proxies that enforce a policy, and the policy's
+// A policyEnforcement lists the proxies that enforce a policy, and the policy's
 // likely misconfigurations.
 type policyEnforcement struct {
 	Namespace string           `json:"namespace"`
@@ -43,8 +43,8 @@ type policyPitfall struct {
 	Fix   string `json:"fix,omitempty"`
 }
 
-// enforcements returns, for each policy in the input, the proxies that enforce
-// it.
+// findPolicyEnforcements returns, for each policy in the input, the proxies
+// that enforce it.
 func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
 	mesh := s.manifests.Mesh
 	mesh.Policies = s.manifests.IstioPolicies()
@@ -76,8 +76,8 @@ func (s *evalContext) findPolicyEnforcements() []policyEnforcement {
 	return out
 }
 
-// setPitfallLines sets the line of each pitfall in e to the line of the policy
-// field that it refers to.
+// setPitfallLineNumbers sets the line number of each likely misconfiguration in
+// e to the manifest line of the policy field that causes it.
 func (e *policyEnforcement) setPitfallLineNumbers(set *manifest.Set) {
 	for i := range e.Pitfalls {
 		if t := &e.Pitfalls[i]; t.Field != "" {
@@ -147,9 +147,10 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown.write(w, title)
 }
 
-// unknownEnforcements groups the policies whose enforcing proxies are unknown
-// by the input that is missing. In a large set of policies, the same input is
-// often missing for all of them.
+// unknownEnforcementGroups holds the policies whose enforcing proxies cannot be
+// determined. It groups them by the resource that is missing from the input,
+// because in a large set of policies the same resource is often missing for all
+// of them.
 type unknownEnforcementGroups struct {
 	reasons          []string
 	policiesByReason map[string][]string

@@ -22,8 +22,8 @@ type evalContext struct {
 	manifests  *manifest.Set
 	authzChain authz.Chain
 	isTCP      bool
-	// port is the destination port: the one that the user specified, or else
-	// the Service's only port, or else 0.
+	// destinationPort is the destination port: the one that the user specified,
+	// or else the Service's only port, or else 0.
 	destinationPort   uint16
 	pathOptions       pathnorm.Options
 	pathNormalization string                // the mode name of pathOptions
@@ -38,7 +38,9 @@ type evalContext struct {
 	unenforced bool
 }
 
-// evalFlags holds the flags that determine an evalContext.
+// evalFlags holds the flags that select the proxy configuration against which a
+// request is evaluated: the target, the filter chain, the path normalization
+// and the pods' data plane mode.
 type evalFlags struct {
 	targetFlags
 	chainName         string

@@ -156,9 +156,9 @@ func (q *checkRun) newResult() *checkResult {
 	return out
 }
 
-// evaluateChain evaluates a chain that is not on a request path: either a chain
-// from a config_dump, or the empty chain that is used when no proxy enforces a
-// policy.
+// evaluateChain evaluates the request against a single filter chain instead of
+// a sequence of proxies. The chain is either one from a config_dump, or the
+// empty chain that is used when no proxy enforces a policy.
 func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	s, out := q.evalCtx, q.newResult()
 	rejected, err := q.simulateJWTFilter(out)
@@ -205,7 +205,7 @@ func (out *checkResult) setRejected(status int, because string) {
 	out.Decision, out.HTTPStatus, out.Reason = "DENY", status, because
 }
 
-// authenticate simulates the JWT filter and sets the request's claims. It
+// simulateJWTFilter simulates the JWT filter and sets the request's claims. It
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
 func (q *checkRun) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
@@ -307,8 +307,8 @@ func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
 	return i
 }
 
-// fillDecision copies the chain's decision from x into out, along with the
-// policies that caused it.
+// fillDecision copies the filter chain's decision from the explanation x into
+// the result out, along with the policies that caused it.
 func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details

@@ -24,8 +24,8 @@ type proxyDecision struct {
 	proxy *proxypath.Proxy
 }
 
-// A pathDecision is the result of evaluating a request along one sequence of
-// proxies. It includes every proxy on the path, even those after a denial,
+// A proxyPathDecision is the result of evaluating a request along one sequence
+// of proxies. It includes every proxy on the path, even those after a denial,
 // which the request would not reach.
 type proxyPathDecision struct {
 	condition string
@@ -40,9 +40,9 @@ type proxyPathDecision struct {
 
 func (o *proxyPathDecision) decidingProxy() *proxyDecision { return o.proxies[o.deciderIndex] }
 
-// evaluatePaths evaluates the request with proxypath.Evaluator, like the other
-// subcommands. It returns the merged result and the decision of each proxy on
-// each possible path.
+// evaluateProxyPaths evaluates the request with proxypath.Evaluator, like the
+// other subcommands. It returns the merged result and the decision of each
+// proxy on each possible path.
 func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
 	pods, err := q.podMode()
 	if err != nil {
@@ -156,7 +156,8 @@ func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, fi
 }
 
 // authenticateRequest validates the JWT that the user passed and stores its
-// claims in seen. It returns the reason if the proxy would reject the token.
+// claims in queryAtProxy. It returns the reason if the proxy would reject the
+// token.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
 	rejected, err := a.checkAtProxy.simulateJWTFilter(a.checkResult)
 	if queryAtProxy.Claims = a.checkAtProxy.Claims; rejected {
@@ -165,8 +166,8 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 	return "", err
 }
 
-// recordDecision fills in a's result from the outcome of evaluating the request
-// at its proxy.
+// recordDecision fills in the receiver's check result from the outcome of
+// evaluating the request at one proxy.
 func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
 	request, err := a.checkAtProxy.ToAuthzRequest(a.checkAtProxy.evalCtx.pathOptions)
@@ -237,9 +238,9 @@ func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, err
 	return a, err
 }
 
-// representativePath returns the most informative of several paths that have
-// the same decision. That is the first path whose deciding proxy has policies,
-// or else the first path.
+// representativeProxyPath returns the most informative of several paths that
+// have the same decision. That is the first path whose deciding proxy has
+// policies, or else the first path.
 func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 	for i := range all {
 		if len(all[i].decidingProxy().checkAtProxy.evalCtx.authzChain) > 0 {
@@ -249,8 +250,8 @@ func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 	return &all[0]
 }
 
-// mergeDecisions combines the results of all possible paths into one. If differ
-// is true, the paths disagree and the decision is DEPENDS.
+// mergeDecisions combines the results of all possible proxy paths into one. If
+// pathsDisagree is true, the merged decision is DEPENDS.
 func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 	path := representativeProxyPath(all)
 	first := path.decidingProxy()

@@ -22,9 +22,9 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 // ExitCode returns the code that the process exits with.
 func (e exitStatus) ExitCode() int { return int(e) }
 
-// Owns reports whether c is "waypoint authz" or one of its subcommands. Any
-// error from these commands exits with code 2, including the flag errors that
-// cobra reports.
+// IsAuthzCommand reports whether c is "waypoint authz" or one of its
+// subcommands. Any error from these commands exits with code 2, including the
+// flag errors that cobra reports.
 func IsAuthzCommand(c *cobra.Command) bool {
 	for ; c != nil; c = c.Parent() {
 		if c.Name() == "authz" && c.HasParent() && !c.Parent().HasParent() {

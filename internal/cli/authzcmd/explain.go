@@ -92,9 +92,9 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 	return nil
 }
 
-// explainStages evaluates the request at a's proxy and sets a.Stages to the
-// result of each stage. It does nothing if the request is rejected before
-// policies are evaluated.
+// explainStages evaluates the request at the receiver's proxy and sets Stages
+// to the result of each policy action, such as DENY and ALLOW. It does nothing
+// if the request is rejected before policies are evaluated.
 func (a *proxyDecision) explainStages() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
@@ -182,8 +182,9 @@ func stageOutcome(r *policyStageResult, e *authz.Explanation) string {
 	return text
 }
 
-// stageEffect describes the effect of a stage on a request. The verb is "is",
-// or "would be" for a dry run.
+// stageEffect describes the effect that the policies of one action have on a
+// request. The argument verb is "is" for enforced policies and "would be" for a
+// dry run.
 func stageEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
@@ -216,8 +217,8 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
 	writeEnforcement(w, r, all[0].proxies[0].checkAtProxy.manifests)
 }
 
-// write writes a section for the first proxy on the path and for each later
-// proxy that has policies.
+// writeProxySections writes a section for the first proxy on the path and for
+// each later proxy that has policies.
 func (o *proxyPathDecision) writeProxySections(w io.Writer) {
 	denied := false
 	for i, a := range o.proxies {

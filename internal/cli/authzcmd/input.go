@@ -30,8 +30,8 @@ type inputFlags struct {
 	// buildOverlays makes each kustomize overlay that patches policies a
 	// separate variant.
 	buildOverlays bool
-	// cache is shared between the inputs of a command that reads more than one.
-	// It may be nil.
+	// manifestCache is shared between the inputs of a command that reads more
+	// than one. It may be nil.
 	manifestCache *manifest.ParseCache
 }
 
@@ -66,9 +66,9 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
 
-// load reads the input as a single set of resources. With -v, it lists the
-// files and resources that were ignored. It returns an error if the input has
-// several variants and --variant does not choose one.
+// loadManifests reads the input as a single set of resources. With -v, it lists
+// the files and resources that were ignored. It returns an error if the input
+// has several variants and --variant does not choose one.
 func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	all, err := in.loadVariants(cmd)
 	if err != nil {
@@ -144,8 +144,8 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadAndCheck is like load, but also returns an error if an --exclude pattern
-// matched nothing. Commands that have a single input use it.
+// loadAndCheckExcludes is like loadManifests, but also returns an error if an
+// --exclude pattern matched nothing. Commands that have a single input use it.
 func (in *inputFlags) loadAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {

@@ -150,7 +150,8 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	return out, nil
 }
 
-// isUnreadPolicy reports whether a finding is about policies that were skipped.
+// isSkippedPolicyFinding reports whether a finding is about policies that were
+// skipped.
 func isSkippedPolicyFinding(f lint.Finding) bool {
 	return f.RuleID == lint.SkippedInputRuleID && f.Severity == lint.Error
 }

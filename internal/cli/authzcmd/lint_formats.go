@@ -144,8 +144,8 @@ func repoRelativePath(file string) string {
 	return filepath.ToSlash(filepath.Clean(file))
 }
 
-// fingerprint returns an identifier for f that does not depend on its line
-// number.
+// findingFingerprint returns an identifier for f that does not depend on its
+// line number.
 func findingFingerprint(f *lint.Finding) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{
 		f.RuleID, f.Object, f.FieldPath, f.Message, repoRelativePath(f.Location.File),

@@ -60,8 +60,9 @@ func requestAuthnYAML(spec string) string {
 		spec+", jwtRules: [{issuer: a, jwksUri: 'https://a.example/keys'}]")
 }
 
-// rewriteRouteYAML returns an HTTPRoute that sends requests with the path
-// prefix from to the cart Service, replacing that prefix with to.
+// rewriteRouteYAML returns an HTTPRoute that sends requests to the cart Service
+// and rewrites their path prefix. The arguments from and to are the old and the
+// new prefix.
 func rewriteRouteYAML(parent, from, to string) string {
 	return objectYAML("gateway.networking.k8s.io/v1", "HTTPRoute", "r", "",
 		"parentRefs: [{"+parent+"}], rules: [{matches: [{path: {value: "+from+"}}], backendRefs: [{name: cart}], "+
@@ -75,8 +76,8 @@ type commandCase struct {
 	files        map[string]string
 	command      string
 	wantExitCode int
-	// want is a substring of the expected output. With a leading "!", the rest
-	// must not appear in the output.
+	// wantOutput is a substring of the expected output. With a leading "!", the
+	// rest must not appear in the output.
 	wantOutput string
 }
 
@@ -110,8 +111,9 @@ func meshFiles(objects ...string) map[string]string {
 	return map[string]string{"m.yaml": strings.Join(objects, "")}
 }
 
-// beforeAfterFiles returns the inputs for a diff: a.yaml contains before, and
-// b.yaml contains before followed by more.
+// beforeAfterFiles returns the two input files for a diff. a.yaml contains the
+// manifests in the argument before. b.yaml contains the same manifests,
+// followed by those in the argument more.
 func beforeAfterFiles(before, more string) map[string]string {
 	return map[string]string{"a.yaml": before, "b.yaml": before + more}
 }

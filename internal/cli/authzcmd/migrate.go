@@ -84,7 +84,7 @@ error.`,
 	return c
 }
 
-// isInside reports whether path is one of the roots or lies below one.
+// isUnderAnyRoot reports whether path is one of the roots or lies below one.
 func isUnderAnyRoot(path string, roots []string) bool {
 	for _, root := range roots {
 		from, err1 := filepath.Abs(root)
@@ -135,9 +135,9 @@ func requireCompleteInput(set *manifest.Set) error {
 	return nil
 }
 
-// writeFiles writes the generated manifests to directory. It writes nothing and
-// returns an error if a file already exists with different contents, because
-// the user may have edited it.
+// writeMigrationFiles writes the generated manifests to directory. It writes
+// nothing and returns an error if a file already exists with different
+// contents, because the user may have edited it.
 func writeMigrationFiles(directory string, files []migrate.File) error {
 	for _, f := range files {
 		path := filepath.Join(directory, f.Name)

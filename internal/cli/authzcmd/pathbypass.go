@@ -40,9 +40,9 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warnIfDenied adds a warning to out if the policies deny r, which is the
-// request with its path interpreted differently. It reports whether it added
-// the warning.
+// warnIfReinterpretedDenied adds a warning to out if the policies deny r, which
+// is the request with its path interpreted differently. It reports whether it
+// added the warning.
 func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.evalCtx.authzChain.Decide(r)
 	if d.Allowed {

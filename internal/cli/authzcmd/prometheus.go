@@ -46,8 +46,9 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 		"metrics")
 }
 
-// readHistory queries Prometheus for the calls to the given namespaces during
-// the period since. It prints its progress to standard error.
+// readCallHistory queries Prometheus for the calls to the given namespaces. The
+// argument since is how far back to look. Progress is printed to standard
+// error.
 func (p *prometheusFlags) readCallHistory(
 	cmd *cobra.Command, namespaces []string, since model.Duration,
 ) (*observe.CallHistory, error) {

@@ -204,8 +204,8 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	return nil
 }
 
-// loadPolicies loads and validates the policies that in selects, which are
-// either the current policies or those of --before.
+// loadPolicies loads and validates the policies that the given input flags
+// select, which are either the current policies or those of --before.
 func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {

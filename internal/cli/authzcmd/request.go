@@ -16,7 +16,7 @@ import (
 )
 
 // requestFlags holds the flags that describe the request to evaluate. They are
-// the flags that [query.Query.Args] generates.
+// the flags that [query.Query.CheckCommandArgs] generates.
 type requestFlags struct {
 	query.Query
 	headers                           []string
@@ -46,7 +46,8 @@ func (r *requestFlags) register(c *cobra.Command) {
 		"experimental.envoy.filters conditions (repeatable)")
 }
 
-// httpFlags are the names of the flags that apply only to HTTP requests.
+// httpOnlyFlagNames are the names of the flags that apply only to HTTP
+// requests.
 var httpOnlyFlagNames = []string{"method", "path", "host", "scheme", "header", "jwt"}
 
 // parseRequest validates the flags and fills in r.Query. It does not parse the

@@ -19,11 +19,11 @@ type checkResult struct {
 	Decision string `json:"verdict"`
 	// Reason explains the decision in one sentence.
 	Reason string `json:"because"`
-	// Status is the HTTP status with which the request is denied or rejected.
-	// It is 0 for a denied TCP connection, which is closed instead.
+	// HTTPStatus is the HTTP status with which the request is denied or
+	// rejected. It is 0 for a denied TCP connection, which is closed instead.
 	HTTPStatus int `json:"status,omitempty"`
-	// Details is the response code details or the connection termination
-	// details that the proxy logs.
+	// ResponseCodeDetails is the response code details or the connection
+	// termination details that the proxy logs.
 	ResponseCodeDetails string `json:"details,omitempty"`
 	// Policy is the rule that made the decision, or nil if no rule matched.
 	Policy *policyRef `json:"policy,omitempty"`
@@ -48,7 +48,7 @@ type checkResult struct {
 	// DecidedBy is the proxy that makes the decision. It is nil if that is the
 	// waypoint named in Target.
 	DecidedBy *proxyInfo `json:"by,omitempty"`
-	// Possibilities lists the decision for each case that the input leaves
+	// PossibleDecisions lists the decision for each case that the input leaves
 	// open.
 	PossibleDecisions []possibleDecision `json:"possibilities,omitempty"`
 
@@ -160,7 +160,7 @@ type requestInfo struct {
 	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// A stageResult is the result of one evaluation stage, which covers the
+// A policyStageResult is the result of one evaluation stage, which covers the
 // policies of one action. Stages are listed in the order in which a waypoint
 // evaluates them.
 type policyStageResult struct {
@@ -189,7 +189,7 @@ type matchReason struct {
 	Attribute     string `json:"attribute,omitempty"`
 	ExpectedValue string `json:"wanted,omitempty"`
 	ActualValue   string `json:"got,omitempty"`
-	// Fields are the rule's fields that define the condition, such as
+	// RuleFields are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
 	RuleFields []string        `json:"fields,omitempty"`
 	Line       int             `json:"line,omitempty"`
@@ -248,8 +248,9 @@ func (p *ruleResult) allowsNothing() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountAttribute
 }
 
-// matchReasons converts list to AuthorizationPolicy terms and adds the fields
-// of the rule that each reason originates from.
+// convertMatchReasons converts RBAC match reasons to AuthorizationPolicy terms.
+// To each reason it adds the fields of the policy rule that the reason
+// originates from.
 func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
 	var out []matchReason
 	for _, r := range list {

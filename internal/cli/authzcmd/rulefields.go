@@ -113,10 +113,9 @@ func conditionAttributes(key string) []string {
 	return nil
 }
 
-// fieldsForReason returns the paths of the fields of r that produced a
-// condition on attribute. It prefers the fields that have a value that appears
-// in wanted, the condition's expected value. If there are none, it returns all
-// fields that match on attribute.
+// fieldsForReason returns the paths of the fields of rule r that match on the
+// given request attribute. If some of those fields have a value that appears in
+// the expected value wanted, it returns only those fields.
 func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {

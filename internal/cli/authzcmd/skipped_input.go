@@ -67,7 +67,7 @@ func parseTargetFlag(name, namespace string) []istio.Object {
 	return []istio.Object{o}
 }
 
-// affectingResult returns the skipped files that could affect the result.
+// filesAffectingResult returns the skipped files that could affect the result.
 func (s skippedInput) filesAffectingResult() []manifest.SkippedInput {
 	var out []manifest.SkippedInput
 	for i := range s {
@@ -121,7 +121,7 @@ func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.Skipped
 	}
 }
 
-// accountForSkipped turns the decision into DEPENDS if skipped input could
+// accountForSkippedInput turns the decision into DEPENDS if skipped input could
 // change it. Additional policies cannot override a matching DENY policy, and
 // additional DENY policies cannot override any denial.
 func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest.Target) {

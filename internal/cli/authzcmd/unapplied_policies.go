@@ -51,8 +51,9 @@ func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 	return out
 }
 
-// appliesAtOtherProxy reports whether the policy k, which the proxy of s skips
-// entirely, applies at another proxy on one of the paths.
+// appliesAtOtherProxy reports whether a policy that one proxy skips entirely is
+// applied by another proxy on any of the request's paths. The argument k is the
+// skipped policy, and s is the context of the proxy that skips it.
 func appliesAtOtherProxy(all []proxyPathDecision, s *evalContext, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {

@@ -3,8 +3,8 @@ package complete
 
 import "github.com/spf13/cobra"
 
-// Values makes the shell offer a fixed set of values for a flag of c. It panics
-// if c has no such flag, which is a programming error.
+// FlagValues makes the shell offer a fixed set of values for a flag of c. It
+// panics if c has no such flag, which is a programming error.
 func FlagValues(c *cobra.Command, flag string, values ...string) {
 	offer := cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)
 	if err := c.RegisterFlagCompletionFunc(flag, offer); err != nil {

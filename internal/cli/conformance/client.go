@@ -30,8 +30,8 @@ const MarkerHeader = "x-waypoint-conformance"
 // than a millisecond, but the application behind it may be slower.
 const requestTimeout = 10 * time.Second
 
-// An Issuer issues client certificates for mesh identities. It must be safe for
-// concurrent use.
+// A CertIssuer issues client certificates for mesh identities. It must be safe
+// for concurrent use.
 type CertIssuer interface {
 	// Issue returns a certificate for identity, which has the form
 	// spiffe://<trust domain>/ns/<namespace>/sa/<service account>. The error
@@ -51,9 +51,9 @@ var ErrIdentityUnavailable = errors.New("cannot obtain a client certificate")
 // the client's node.
 type Client struct {
 	Waypoint string // host:port of the waypoint's HBONE port
-	// Identity is the identity that the waypoint's certificate must have, in
-	// the form that [hboneclient.Connect] accepts. If empty, any mesh identity
-	// is accepted.
+	// WaypointIdentity is the identity that the waypoint's certificate must
+	// have, in the form that [hboneclient.Connect] accepts. If empty, any mesh
+	// identity is accepted.
 	WaypointIdentity string
 	Issuer           CertIssuer
 	// Dial opens the connection to the waypoint. If nil, a plain TCP dialer is
@@ -107,8 +107,8 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 	return conn, nil
 }
 
-// A response holds the parts of an HTTP response that reveal the waypoint's
-// decision.
+// A waypointResponse holds the parts of an HTTP response that reveal the
+// waypoint's decision.
 type waypointResponse struct {
 	isHEAD bool // a response to HEAD has no body
 	status int

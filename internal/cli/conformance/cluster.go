@@ -21,8 +21,8 @@ type Cluster struct {
 	portForwards []*kubectl.PortForward
 }
 
-// Forward forwards a local port to a port of target until Close is called, and
-// returns the local address.
+// ForwardPort forwards a local port to a port of target until Close is called,
+// and returns the local address.
 func (c *Cluster) ForwardPort(ctx context.Context, namespace, target string, port int) (string, error) {
 	tunnel, err := c.Kubectl.ForwardPort(ctx, namespace, target, port)
 	if err != nil {
@@ -63,7 +63,7 @@ var configResourceKinds = []string{
 	"gateways.gateway.networking.k8s.io",
 }
 
-// Configuration returns the Kubernetes objects, as JSON, that determine the
+// ReadPolicyObjects returns the Kubernetes objects, as JSON, that determine the
 // policies that a waypoint in namespace must enforce. The notes describe
 // resources that could not be read.
 func (c *Cluster) ReadPolicyObjects(
@@ -111,8 +111,8 @@ func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]stri
 }
 
 // WaypointIdentity returns the identity of the waypoint's pods, for use as
-// [Client.Identity]. It reads the service account from the Deployment, because
-// the account may differ from the default, which is the Gateway's name.
+// [Client.WaypointIdentity]. It reads the service account from the Deployment,
+// because the account may differ from the default, which is the Gateway's name.
 func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
 	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o",
 		"jsonpath={.spec.template.spec.serviceAccountName}")

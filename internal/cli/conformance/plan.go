@@ -44,17 +44,18 @@ type Options struct {
 	// available.
 	ServiceAccounts []string
 
-	// Limit is the maximum number of requests per Service. Zero means
-	// [DefaultLimit].
+	// MaxRequestsPerService is the maximum number of requests per Service. Zero
+	// means [DefaultRequestsPerService].
 	MaxRequestsPerService int
-	// OnlyID, if not empty, restricts the plan to the request with this ID.
+	// OnlyRequestID, if not empty, restricts the plan to the request with this
+	// ID.
 	OnlyRequestID string
 }
 
-// DefaultLimit is the default maximum number of requests per Service, which
-// takes some seconds at the default rate. Requests that are decided for
-// distinct reasons are selected first, so those beyond the limit only repeat
-// them.
+// DefaultRequestsPerService is the default maximum number of requests per
+// Service, which takes some seconds at the default rate. Requests that are
+// decided for distinct reasons are selected first, so those beyond the limit
+// only repeat them.
 const DefaultRequestsPerService = 200
 
 const hbonePort = 15008
@@ -83,7 +84,7 @@ type Request struct {
 	Reason string `json:"why"`
 }
 
-// An Omission describes requests to a Service that are not sent, and the
+// An OmittedRequests describes requests to a Service that are not sent, and the
 // reason.
 type OmittedRequests struct {
 	Service      string `json:"service"`
@@ -138,10 +139,11 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// waypointTarget returns the policy target that the waypoint named gateway
-// evaluates for the Service called name. It returns nil if requests to the
-// Service do not pass that waypoint. If the configuration does not determine
-// the Service's waypoint, it is assumed to be gateway.
+// waypointTarget returns the policy target that a waypoint evaluates for a
+// Service. The arguments name and gateway are the names of the Service and of
+// the waypoint. It returns nil if requests to the Service do not pass that
+// waypoint. If the configuration does not determine the Service's waypoint, the
+// given one is assumed.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
 	o := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipNameCheck: true}
 	plan, err := proxypath.Find(set, o)
@@ -243,8 +245,8 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 }
 
 // generateRequests returns the candidate requests for the given ports of a
-// Service. They are TCP connections if as.TCP is set, and HTTP requests
-// otherwise. Requests that cannot be sent are recorded in p.Omissions.
+// Service. They are TCP connections if policyTarget.TCP is set, and HTTP
+// requests otherwise. Requests that cannot be sent are recorded in p.Omissions.
 func (p *Plan) generateRequests(
 	j *servicePlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
@@ -449,9 +451,10 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 		cmp.Or(strings.Join(asked, ", "), "request")), name, key
 }
 
-// selectRequests returns at most limit of the requests in all, in their
-// original order. It selects the first request for each decision key, then the
-// second for each key, and so on.
+// selectRequests returns at most limit of the candidate requests, in their
+// original order. It groups the requests by the reason for their expected
+// decision, and selects the first request of each group, then the second of
+// each group, and so on.
 func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	round := make([]int, len(all))
 	seen := map[string]int{}

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// MatrixPrefix is the name prefix of the Services and policies that [Matrix]
-// generates.
+// MatrixNamePrefix is the name prefix of the Services and policies that
+// [PolicyMatrixManifests] generates.
 const MatrixNamePrefix = "conformance-"
 
 // A matrixRule is a named AuthorizationPolicy rule that exercises one field
@@ -86,9 +86,9 @@ func matrixRules() []matrixRule {
 
 func negatedField(field string) string { return "not" + strings.ToUpper(field[:1]) + field[1:] }
 
-// Matrix returns manifests with Services and policies that exercise every
-// AuthorizationPolicy field and match type, for both ALLOW and DENY, plus one
-// policy that targets the Gateway.
+// PolicyMatrixManifests returns manifests with Services and policies that
+// exercise every AuthorizationPolicy field and match type, for both ALLOW and
+// DENY, plus one policy that targets the Gateway.
 //
 // The Services have no pods, so an allowed request gets a 503 and reaches no
 // application. They have only HTTP ports, because on a TCP port a missing

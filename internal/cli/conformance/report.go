@@ -97,7 +97,7 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// withUntriedRequests returns a plan whose omissions are those of p plus the
+// planWithUntriedOmitted returns a plan whose omissions are those of p plus the
 // results with the outcome [NotTried].
 func planWithUntriedOmitted(p *Plan, results []Result) *Plan {
 	all := &Plan{Omissions: slices.Clone(p.Omissions)}

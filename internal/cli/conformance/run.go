@@ -83,8 +83,8 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	return all, nil
 }
 
-// finish marks r as failed if err is not nil, and otherwise calls record to set
-// the outcome.
+// recordOutcome marks r as failed if err is not nil. Otherwise it calls
+// setOutcome.
 func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {
 		r.Outcome, r.Explanation = Failed, err.Error()

@@ -112,7 +112,7 @@ func (r *Result) recordDenial() {
 	}
 }
 
-// classifyResets sets the outcome of each connection in all that was reset. A
+// classifyResets sets the outcome of each test connection that was reset. A
 // reset counts as a denial if the port is known to have an endpoint. Otherwise
 // the outcome is [NotTried].
 func (c *Client) classifyResets(ctx context.Context, all []Result) {
@@ -154,8 +154,8 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 	}
 }
 
-// A limitedGroup is a WaitGroup that runs at most maxConcurrentConns functions
-// at a time.
+// A boundedWaitGroup is a WaitGroup that runs at most maxConcurrentConns
+// functions at a time.
 type boundedWaitGroup struct {
 	sync.WaitGroup
 	slots chan struct{}

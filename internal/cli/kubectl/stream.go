@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// Stream runs a long-lived kubectl command and calls line for each line of its
-// output. It returns after the process has exited, and kills the process when
-// ctx is canceled. The error is never nil.
+// Stream runs a long-lived kubectl command and passes each line of its output
+// to the callback. It returns after the process has exited, and kills the
+// process when ctx is canceled. The error is never nil.
 func (c Command) Stream(ctx context.Context, line func(string), args ...string) error {
 	// Linux sends the parent-death signal when the thread that started the
 	// child exits, so that thread must outlive the child.
@@ -46,7 +46,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	return c.commandError(args, err, &stderr)
 }
 
-// A Tunnel is a running kubectl port-forward.
+// A PortForward is a running kubectl port-forward.
 type PortForward struct {
 	// Address is the local loopback host:port that kubectl forwards.
 	Address string
@@ -68,8 +68,8 @@ func (t *PortForward) Close() {
 // hangs if the pod's node is unreachable.
 const forwardTimeout = 20 * time.Second
 
-// Forward forwards a free loopback port to a port of target, such as pod/NAME
-// or deployment/NAME, until the tunnel is closed or ctx is canceled.
+// ForwardPort forwards a free loopback port to a port of target, such as
+// pod/NAME or deployment/NAME, until the tunnel is closed or ctx is canceled.
 func (c Command) ForwardPort(ctx context.Context, namespace, target string, port int) (*PortForward, error) {
 	args := []string{"port-forward", "-n", namespace, "--address", "127.0.0.1", target, fmt.Sprintf(":%d", port)}
 	ctx, cancel := context.WithCancel(ctx)

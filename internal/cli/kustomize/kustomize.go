@@ -28,9 +28,9 @@ func Build(dir string) ([]byte, error) {
 	return objects.AsYaml()
 }
 
-// checkLocal returns an error if the kustomization in dir, or one that it
-// includes, refers to anything that is not a local file or directory. kustomize
-// would try to fetch such a reference.
+// checkOnlyLocalReferences returns an error if the kustomization in dir, or one
+// that it includes, refers to anything that is not a local file or directory.
+// kustomize would try to fetch such a reference.
 func checkOnlyLocalReferences(dir string, seen map[string]bool) error {
 	if dir = filepath.Clean(dir); seen[dir] {
 		return nil

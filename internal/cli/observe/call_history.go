@@ -21,7 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// Options selects the namespaces and the period that [Read] queries.
+// HistoryOptions selects the namespaces and the period that [ReadCallHistory]
+// queries.
 type HistoryOptions struct {
 	Namespaces []string
 	// The period ends at Now and has the length Since.
@@ -31,22 +32,22 @@ type HistoryOptions struct {
 	// must exceed the scrape interval, because a step without a sample counts
 	// as a gap.
 	Step time.Duration
-	// Progress, if not nil, is called with the percentage read so far after
+	// OnProgress, if not nil, is called with the percentage read so far after
 	// each slice of the period has been queried.
 	OnProgress func(percent int)
 }
 
 const (
-	// stepsPerSlice is the initial number of steps per range query, which is
-	// one day at the default step.
+	// stepsPerRangeQuery is the initial number of steps per range query, which
+	// is one day at the default step.
 	stepsPerRangeQuery = 96
-	// maxSteps limits the length of a period, and with it the time and memory
-	// used. It is about a year at the default step.
+	// maxQuerySteps limits the length of a period, and with it the time and
+	// memory used. It is about a year at the default step.
 	maxQuerySteps = 36_000
 )
 
-// A History holds the calls and the scrape coverage that [Read] found in
-// Prometheus.
+// A CallHistory holds the calls and the scrape coverage that [ReadCallHistory]
+// found in Prometheus.
 type CallHistory struct {
 	traffic.ObservationWindow
 	Calls []traffic.ObservedCall
@@ -79,7 +80,7 @@ type edgeCounts struct {
 	anyAllowed, anyDenied bool // whether such an outcome was recorded
 }
 
-// Read queries Prometheus for the calls to the namespaces.
+// ReadCallHistory queries Prometheus for the calls to the namespaces.
 func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*CallHistory, error) {
 	switch {
 	case o.Step < time.Second || o.Step%time.Second != 0:
@@ -125,7 +126,7 @@ func (h *CallHistory) stepEnd(step int) time.Time {
 	return h.firstStepEnd.Add(time.Duration(step) * h.step)
 }
 
-// stepAt returns the step that contains t.
+// stepAt returns the index of the Prometheus query step that contains t.
 func (h *CallHistory) stepAt(t time.Time) int {
 	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.step))), 0), h.stepCount-1)
 }
@@ -177,8 +178,8 @@ const (
 	tcpClosedMetric = "istio_tcp_connections_closed_total"
 )
 
-// readSlice runs queries for the steps in [from, to) and adds the results to h.
-// It records nothing unless every query succeeds, so it can be retried.
+// readStepRange runs queries for the steps in [from, to) and adds the results
+// to h. It records nothing unless every query succeeds, so it can be retried.
 func (h *CallHistory) readStepRange(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
@@ -284,8 +285,10 @@ func (h *CallHistory) computeCallsAndGaps() {
 	h.Gaps = h.scrapeGaps(scraped, 0)
 }
 
-// gaps returns the periods without a sample in scraped, starting at step from.
-// The last step has only just begun, so it is never a gap.
+// scrapeGaps returns the periods in which Prometheus has no sample. The set
+// scraped marks the query steps that have one, and the argument from is the
+// first step to consider. The last step has only just begun, so it is never a
+// gap.
 func (h *CallHistory) scrapeGaps(scraped timeStepSet, from int) (gaps []traffic.Period) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {

@@ -7,8 +7,8 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-// runsWithin reports whether a cron schedule runs at least once in every period
-// of the given length. It returns false for an invalid schedule.
+// cronRunsWithin reports whether a cron schedule runs at least once in every
+// period of the given length. It returns false for an invalid schedule.
 func cronRunsWithin(schedule string, period time.Duration, now time.Time) bool {
 	// The time zone does not matter here, and its definition may not be
 	// installed.

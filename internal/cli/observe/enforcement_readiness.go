@@ -15,29 +15,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// A Status indicates whether a Service's policies are safe to enforce.
+// A ReadinessStatus indicates whether a Service's policies are safe to enforce.
 type ReadinessStatus string
 
-// These are the possible statuses. NotYet, which means that there is evidence
-// against enforcement, takes precedence over CannotTell, which means that
-// evidence is missing.
+// These are the possible readiness statuses. NotReadyYet, which means that
+// there is evidence against enforcement, takes precedence over Undetermined,
+// which means that evidence is missing.
 const (
 	Ready        ReadinessStatus = "READY"
 	NotReadyYet  ReadinessStatus = "NOT YET"
 	Undetermined ReadinessStatus = "CANNOT TELL"
 )
 
-// A Result is the readiness of one Service or ServiceEntry, or of a workload
-// that is called directly.
+// A ReadinessResult is the readiness of one Service or ServiceEntry, or of a
+// workload that is called directly.
 type ReadinessResult struct {
 	Target string          `json:"for"`
 	Status ReadinessStatus `json:"status"`
-	// Callers is the number of client identities that the policies allow.
+	// AllowedCallerCount is the number of client identities that the policies
+	// allow.
 	AllowedCallerCount int              `json:"callers"`
 	Reasons            []NotReadyReason `json:"reasons"`
 }
 
-// A Reason explains why a Service is not ready.
+// A NotReadyReason explains why a Service is not ready.
 type NotReadyReason struct {
 	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
 	// incomplete.
@@ -45,11 +46,11 @@ type NotReadyReason struct {
 	Message string `json:"message"`
 }
 
-// A Check evaluates policies against the calls in a [History] to determine
-// whether they are safe to enforce.
+// A ReadinessCheck evaluates policies against the calls in a [CallHistory] to
+// determine whether they are safe to enforce.
 type ReadinessCheck struct {
 	// Policies are the policies to evaluate. They must not have dry-run
-	// annotations; see [EnforceAll].
+	// annotations; see [RemoveDryRunAnnotations].
 	Policies *traffic.Replayer
 	// StableFor is how long the history must be free of gaps and new callers.
 	StableFor time.Duration
@@ -58,8 +59,8 @@ type ReadinessCheck struct {
 	IgnoreCronJobs []string
 }
 
-// EnforceAll removes the dry-run annotation from every policy in set. It must
-// be called before the policies are evaluated.
+// RemoveDryRunAnnotations removes the dry-run annotation from every policy in
+// set. It must be called before the policies are evaluated.
 func RemoveDryRunAnnotations(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
@@ -68,7 +69,8 @@ func RemoveDryRunAnnotations(set *manifest.Set) {
 	}
 }
 
-// Namespaces returns the namespaces whose metrics a [Check] of set needs.
+// NamespacesToQuery returns the namespaces whose metrics are needed to run a
+// [ReadinessCheck] on the policies in set.
 func NamespacesToQuery(set *manifest.Set) []string {
 	all := map[string]bool{}
 	for _, s := range set.Mesh.Services {
@@ -82,8 +84,8 @@ func NamespacesToQuery(set *manifest.Set) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// A destination collects the observed calls to one Service or workload, and its
-// result.
+// A callDestination collects the observed calls to one Service or workload, and
+// its result.
 type callDestination struct {
 	*ReadinessResult
 	object istio.Object
@@ -282,8 +284,9 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 	}
 }
 
-// checkCronJobs adds a reason to s for each of jobs that the policies might not
-// allow. These jobs run so rarely that the history may not include their calls.
+// checkCronJobs adds a not-ready reason to s for each of the given CronJobs
+// that the policies might not allow. These jobs run so rarely that the history
+// may not include their calls.
 func (c *ReadinessCheck) checkCronJobs(s *callDestination, jobs []manifest.CronJob) {
 	policies := *c.Policies
 	policies.TargetOptions.TargetName = s.Target

@@ -31,7 +31,7 @@ type Prometheus struct {
 // larger response is queried in parts.
 const maxResponseBytes = 256 << 20
 
-// errTooLarge marks a query failure that a shorter time range may avoid.
+// errQueryTooLarge marks a query failure that a shorter time range may avoid.
 var errQueryTooLarge = errors.New("the query exceeded a limit")
 
 // queryRange evaluates query at every step from start to end, inclusive. It

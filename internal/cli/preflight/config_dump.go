@@ -28,7 +28,7 @@ import (
 // services and their endpoints is about 200 MB.
 const MaxDumpBytes = 1 << 30
 
-// A Dump holds the node and the istiod-provided resources of an Envoy
+// A ConfigDump holds the node and the istiod-provided resources of an Envoy
 // config_dump.
 type ConfigDump struct {
 	Node      *corev3.Node
@@ -41,7 +41,8 @@ type ConfigDump struct {
 	unknownFieldErrors []string
 }
 
-// A resourcePart identifies an xDS resource, or one filter chain of a listener.
+// A resourceOrChainID identifies an xDS resource, or one filter chain of a
+// listener.
 type resourceOrChainID struct{ typeURL, name, chain string }
 
 // A dumpSection is one element of a config_dump's "configs" list. It has the
@@ -80,8 +81,8 @@ type clusterState struct {
 // compiled configuration does not depend on the ID.
 const defaultNodeID = "waypoint~127.0.0.1~waypoint.default~default.svc.cluster.local"
 
-// Read parses a config_dump in JSON or YAML, as produced by Envoy's admin port
-// or by "istioctl proxy-config all".
+// ReadConfigDump parses a config_dump in JSON or YAML, as produced by Envoy's
+// admin port or by "istioctl proxy-config all".
 func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	data, err := io.ReadAll(io.LimitReader(r, MaxDumpBytes+1))
 	if err != nil {
@@ -184,10 +185,11 @@ func resourceName(m proto.Message) string {
 // a config_dump.
 var leadingTypeField = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
-// decodeMessage decodes the JSON in raw into a message. An extension of an
-// unknown type is decoded without its fields, and the compiler later decides
-// how to treat it. If Envoy's messages are newer than this binary, the unknown
-// fields are recorded in d and the rest is decoded.
+// decodeMessage decodes JSON from a config_dump into the given protobuf
+// message. An extension of an unknown type is decoded without its fields, and
+// the compiler later decides how to treat it. If Envoy's messages are newer
+// than this binary, the unknown fields are recorded in d and the rest is
+// decoded.
 func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) error {
 	if len(raw) == 0 {
 		return nil

@@ -2,9 +2,9 @@
 // gowaypoint. For each service, it reports whether the behavior would stay the
 // same, differ noticeably, or fail closed.
 //
-// [Read] parses the config_dump of the running Envoy. [Check] compiles that
-// configuration as gowaypoint would and lists the unsupported settings by
-// service. [Result.Text] formats the result for the user.
+// [ReadConfigDump] parses the config_dump of the running Envoy. [Check]
+// compiles that configuration as gowaypoint would and lists the unsupported
+// settings by service. [Result.Text] formats the result for the user.
 //
 // The resource that configures a setting is found in the xDS itself: istiod
 // records VirtualServices and DestinationRules in metadata, and policies in the

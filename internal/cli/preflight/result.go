@@ -20,12 +20,12 @@ type Result struct {
 	// Services lists all services of the waypoint, sorted by host name.
 	// Findings that apply to every service are in an entry whose Host is "".
 	Services []Service `json:"services"`
-	// Remarks lists the harmless differences.
+	// HarmlessDifferences lists the harmless differences.
 	HarmlessDifferences []HarmlessDifference `json:"remarks,omitempty"`
 }
 
-// A Remark describes a harmless difference from Envoy, and how many parts of
-// the configuration it applies to.
+// A HarmlessDifference describes a harmless difference from Envoy, and how many
+// parts of the configuration it applies to.
 type HarmlessDifference struct {
 	Text              string `json:"text"`
 	AffectedPartCount int    `json:"parts"`
@@ -179,8 +179,9 @@ var objectKindsByMessage = []struct{ message, kind string }{
 }
 
 // configuringObjects returns the Kubernetes objects that configure the xDS
-// field at path. These are the objects in named that have the relevant kind. If
-// there are none, it returns a description of the kind instead.
+// field at path. These are the candidates in the argument named that have the
+// relevant kind. If there are none, it returns a description of the kind
+// instead.
 func configuringObjects(path string, named []string) []string {
 	for _, k := range objectKindsByMessage {
 		if !strings.HasPrefix(path, k.message) {

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Counts returns the numbers of services that would be unchanged, would differ,
-// and would fail closed. A finding that applies to all services counts for each
-// of them.
+// ServiceCounts returns the numbers of services that would be unchanged, would
+// differ, and would fail closed. A finding that applies to all services counts
+// for each of them.
 func (r *Result) ServiceCounts() (same, differ, failClosed int) {
 	var all Service
 	for _, s := range r.Services {

@@ -52,8 +52,8 @@ func newCounterTotals() *counterTotals {
 	}
 }
 
-// counterIncrease returns how much a counter has grown from before to now. If
-// the counter was reset, it returns now.
+// counterIncrease returns the difference between two readings of a counter. If
+// the counter was reset between them, it returns the later reading.
 func counterIncrease(before, now uint64) uint64 {
 	if now < before {
 		return now
@@ -61,7 +61,7 @@ func counterIncrease(before, now uint64) uint64 {
 	return now - before
 }
 
-// add adds the increase between two samples of one replica.
+// addIncrease adds the increase between two samples of one replica.
 func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
 	if t.baselineTaken {
 		t.addRoutes(before, now)
@@ -83,8 +83,8 @@ func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
 	maps.Copy(t.causes, now.CauseDescriptions)
 }
 
-// addFailures adds the increase from before to now to totals, which keeps the
-// latest example of each failure.
+// addFailures adds the increase in failure counts between two samples to the
+// map totals. The map keeps the latest example of each failure.
 func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
 	previous := map[failureKey]uint64{}
 	for i := range before {

@@ -65,7 +65,8 @@ type containerState struct {
 	} `json:"terminated"`
 }
 
-// List returns the pods of a Gateway, omitting those that will not run again.
+// ListPods returns the pods of a Gateway, omitting those that will not run
+// again.
 func ListPods(ctx context.Context, k kubectl.Command, namespace, gateway string) ([]Pod, error) {
 	return listPods(ctx, k, namespace, GatewayLabel+"="+gateway)
 }
@@ -162,8 +163,8 @@ func (p *Pod) NotReadyReason() NotReadyReason {
 	return NotReadyReason{Reason: "ContainerCreating"}
 }
 
-// Hint returns troubleshooting advice for the pod, which is in the given
-// namespace and is not ready.
+// TroubleshootingHint returns troubleshooting advice for the pod, which is in
+// the given namespace and is not ready.
 func (p *Pod) TroubleshootingHint(namespace string) string {
 	reason := p.NotReadyReason().Reason
 	switch {

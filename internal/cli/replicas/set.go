@@ -55,9 +55,9 @@ type replica struct {
 	lastSample *admin.TopSnapshot
 }
 
-// Follow connects to the pods of a Gateway and tracks them until Close is
-// called. If gateway is empty, it selects the namespace's only waypoint, or the
-// one named "waypoint". It returns an error if no pod can be reached.
+// FollowGateway connects to the pods of a Gateway and tracks them until Close
+// is called. If gateway is empty, it selects the namespace's only waypoint, or
+// the one named "waypoint". It returns an error if no pod can be reached.
 func FollowGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
@@ -113,7 +113,7 @@ func DefaultGateway(waypoints []string) string {
 	return "waypoint"
 }
 
-// awaitFirstAttempts waits until each replica has connected or failed.
+// awaitFirstConnectAttempts waits until each replica has connected or failed.
 func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		s.mu.Lock()
@@ -244,8 +244,8 @@ func (s *Set) connect(ctx context.Context, r *replica) error {
 	}
 }
 
-// notify wakes the goroutines that wait on s.changed. The caller must hold
-// s.mu.
+// notifyReplicaChange wakes the goroutines that wait on s.changed. The caller
+// must hold s.mu.
 func (s *Set) notifyReplicaChange() {
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -257,7 +257,7 @@ func (s *Set) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
 }
 
-// coverage describes which replicas are included in a merged result. The
+// replicaCoverage describes which replicas are included in a merged result. The
 // results map has a nil error for each included replica. The caller must hold
 // s.mu.
 func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage {
@@ -303,8 +303,9 @@ func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*
 	return results
 }
 
-// Get requests an admin endpoint from every replica and returns the response
-// bodies by pod name. It fails only if no replica responds successfully.
+// GetFromAll requests an admin endpoint from every replica and returns the
+// response bodies by pod name. It fails only if no replica responds
+// successfully.
 func (s *Set) GetFromAll(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}

@@ -18,10 +18,11 @@ type tapEvent struct {
 	err           error
 }
 
-// Tap merges the /tap streams of all current and future replicas. It calls emit
-// for each line, and report whenever the number of covered replicas changes.
-// Both are called from the calling goroutine. Tap returns nil when ctx is
-// canceled, and an error if emit fails or no replica accepts the stream.
+// Tap merges the /tap streams of all current and future replicas. It calls the
+// function emit for each line, and the function report whenever the number of
+// covered replicas changes. Both are called from the calling goroutine. Tap
+// returns nil when ctx is canceled, and an error if emit fails or no replica
+// accepts the stream.
 func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLine) error,
 	report func(*admin.ReplicaCoverage),
 ) error {

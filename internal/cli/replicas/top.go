@@ -57,7 +57,7 @@ func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
 	}
 }
 
-// sample reads a replica's /top and adds the increase to the totals.
+// sampleReplica reads a replica's /top and adds the increase to the totals.
 func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()

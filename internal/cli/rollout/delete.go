@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// Delete returns the steps that remove a waypoint. They first remove every
+// DeleteSteps returns the steps that remove a waypoint. They first remove every
 // label that refers to the waypoint, in any namespace, so that no request is
 // lost, and then delete the Gateway. A Service that named another waypoint
 // before is restored to it.
@@ -108,7 +108,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 
 // unbindSteps returns the steps that remove the labels and annotations of o
 // that refer to the deleted waypoint. If the steps restore an earlier waypoint
-// label, rest is that waypoint.
+// label, the second result is that earlier waypoint.
 func (f *NamespaceState) unbindSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {

@@ -12,7 +12,8 @@ import (
 // hundred milliseconds.
 const propagationDelay = 2 * time.Second
 
-// A handover moves Services between two waypoints without losing connections.
+// A waypointHandover moves Services between two waypoints without losing
+// connections.
 //
 // If a Service's label simply changes, istiod updates ztunnel and both
 // waypoints concurrently. For a moment, ztunnel then sends connections to a
@@ -25,9 +26,9 @@ type waypointHandover struct {
 	shiftSteps   []Step // move the traffic while both waypoints are configured
 }
 
-// addService plans the steps that send percent of the connections of Service s
-// to the waypoint to. It returns the Service as it will be after the handover,
-// when only the final labels remain to be set.
+// addService plans the steps that send the given percentage of the connections
+// of Service s to newWaypoint. It returns the Service as it will be after the
+// handover, when only the final labels remain to be set.
 func (h *waypointHandover) addService(
 	f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
@@ -83,7 +84,8 @@ func (h *waypointHandover) addService(
 	return after, json.Unmarshal(raw, after)
 }
 
-// steps returns the steps of both phases, each followed by a pause.
+// steps returns the steps that configure the waypoint that gains traffic, and
+// then the steps that move the traffic. Each group is followed by a pause.
 func (h *waypointHandover) steps() (steps []Step) {
 	for _, phase := range [][]Step{h.prepareSteps, h.shiftSteps} {
 		if len(phase) > 0 {
@@ -93,9 +95,9 @@ func (h *waypointHandover) steps() (steps []Step) {
 	return steps
 }
 
-// returnsTraffic reports whether giving the waypoint to the specified
-// percentage of Service s moves connections back to the Service's other
-// waypoint.
+// shiftsTrafficBack reports whether sending the given percentage of the
+// connections of Service s to newWaypoint moves some connections back to the
+// Service's other waypoint.
 func shiftsTrafficBack(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)

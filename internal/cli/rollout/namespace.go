@@ -16,7 +16,7 @@ import (
 type NamespaceState struct {
 	Namespace      kubeObject
 	Pods, Services []kubeObject
-	// Timeout limits each wait for a waypoint's pods. Zero means
+	// PodWaitTimeout limits each wait for a waypoint's pods. Zero means
 	// DefaultTimeout.
 	PodWaitTimeout time.Duration
 
@@ -28,8 +28,8 @@ type NamespaceState struct {
 	// namespace and of Istio's root namespace.
 	policies   []kubeObject
 	extensions []kubeObject // objects of extensionKinds
-	// externalUsers are the objects in other namespaces whose labels name a
-	// waypoint of this namespace.
+	// crossNamespaceUsers are the objects in other namespaces whose labels name
+	// a waypoint of this namespace.
 	crossNamespaceUsers []kubeObject
 
 	networkPolicies []kubeObject
@@ -94,8 +94,8 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 	}
 }
 
-// readExternalUsers finds the objects in other namespaces whose labels name
-// waypoint. They can use the waypoint only if its Gateway permits that.
+// readCrossNamespaceUsers finds the objects in other namespaces whose labels
+// name waypoint. They can use the waypoint only if its Gateway permits that.
 func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
@@ -129,10 +129,10 @@ type waypointRef struct{ namespace, name string }
 
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
-// labeledWaypoint returns the waypoint that o's own labels name, given the keys
-// of the name label and the namespace label. The result named reports whether
-// the name label is present. It is true for the value "none", for which the
-// waypoint is the zero value.
+// labeledWaypoint returns the waypoint that the labels of o select, given the
+// keys of the name label and the namespace label. The second result reports
+// whether the name label is present. For the label value "none", it is true and
+// the waypoint is the zero value.
 func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {

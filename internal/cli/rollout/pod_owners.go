@@ -18,8 +18,8 @@ var podTemplatePaths = [][]string{
 	{"spec", "podMetadata"}, // Prometheus operator
 }
 
-// labelPods returns the steps that set the waypoint label in the templates of
-// pods. If waypoint is empty, the steps remove the label or restore its
+// podLabelSteps returns the steps that set the waypoint label in the templates
+// of pods. If waypoint is empty, the steps remove the label or restore its
 // previous value.
 func (f *NamespaceState) podLabelSteps(pods []*kubeObject, waypoint string) (steps []Step, notes []string, err error) {
 	done := map[string]bool{}

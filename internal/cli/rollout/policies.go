@@ -18,8 +18,8 @@ var extensionKinds = []string{
 	"telemetries.telemetry.istio.io",
 }
 
-// entryKinds are the resource kinds, other than Services and pods, that can use
-// a waypoint.
+// meshEntryKinds are the resource kinds, other than Services and pods, that can
+// use a waypoint.
 var meshEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
 // networkPolicyKind is the resource kind of NetworkPolicies. They select pods
@@ -53,10 +53,10 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 	}
 }
 
-// retargetPolicies returns the steps that add the waypoint to as a target of
-// every policy and extension that targets a current waypoint of objects. Such a
-// resource applies only to the Gateways that it names, so the new waypoint
-// would otherwise allow requests that the old one denies.
+// retargetPolicies returns the steps that add newWaypoint as a target of every
+// policy and extension that targets a current waypoint of the given objects.
+// Such a resource applies only to the Gateways that it names, so the new
+// waypoint would otherwise allow requests that the old one denies.
 //
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.

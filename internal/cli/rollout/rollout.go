@@ -27,14 +27,14 @@ type Options struct {
 	// Image is the waypoint's container image, whose name must contain a slash.
 	// If empty, the waypoint runs Istio's default Envoy image.
 	Image string
-	// Revision is the revision of the istiod that deploys the waypoint. The
-	// default is the revision of the Services' current waypoint, or else that
-	// of the namespace.
+	// IstiodRevision is the revision of the istiod that deploys the waypoint.
+	// The default is the revision of the Services' current waypoint, or else
+	// that of the namespace.
 	IstiodRevision string
 }
 
-// maxNameLength is the maximum length of a Service name and of a label value.
-// istiod derives both from the Gateway's name.
+// maxGatewayNameLength is the maximum length of a Service name and of a label
+// value. istiod derives both from the Gateway's name.
 const maxGatewayNameLength = 63
 
 var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
@@ -141,9 +141,9 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		"added to their pod templates"), err
 }
 
-// shiftTraffic returns the steps that send percent of the Services' connections
-// to the waypoint to. All precondition checks are first, so that a failed check
-// changes no label. The waits for istiod are last.
+// shiftTraffic returns the steps that send the given percentage of the
+// Services' connections to newWaypoint. All precondition checks are first, so
+// that a failed check changes no label. The waits for istiod are last.
 func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypointRef, percent int) ([]Step, error) {
 	var checks, changes, waits []Step
 	var h waypointHandover
@@ -230,10 +230,11 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 	}, err
 }
 
-// istiodRevision returns the revision label for the new Gateway: o.Revision if
-// set, or else the revision of the Services' current waypoint, whose istiod
-// would otherwise ignore the new Gateway. It returns "" if there is neither. A
-// revision label on the namespace already applies to every Gateway in it.
+// istiodRevision returns the revision label for the new Gateway:
+// o.IstiodRevision if set, or else the revision of the Services' current
+// waypoint, whose istiod would otherwise ignore the new Gateway. It returns ""
+// if there is neither. A revision label on the namespace already applies to
+// every Gateway in it.
 func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
@@ -248,11 +249,11 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 	return ""
 }
 
-// Canary returns the steps that send o.Percent of the connections to an
-// account's Services through the account's waypoint, starting from any current
-// percentage. With 0 the waypoint gets no traffic, and with 100 it becomes the
-// Services' only waypoint. Percentages in between require Istio 1.32; earlier
-// versions ignore them.
+// Canary returns the steps that send o.Percent percent of the connections to a
+// service account's Services through that account's waypoint, starting from any
+// current percentage. With 0 the waypoint gets no traffic, and with 100 it
+// becomes the Services' only waypoint. Percentages in between require Istio
+// 1.32; earlier versions ignore them.
 func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {

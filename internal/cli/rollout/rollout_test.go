@@ -43,8 +43,8 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 }
 
 // shopState returns a namespace with one Service for the cart pods, one for the
-// web pods and one for both, plus the objects in more. If waypoint is not
-// empty, the namespace is labeled to use it.
+// web pods and one for both, plus any additional objects that are passed as
+// JSON. If waypoint is not empty, the namespace is labeled to use it.
 func shopState(t *testing.T, waypoint string, more ...string) *NamespaceState {
 	t.Helper()
 	label := ""

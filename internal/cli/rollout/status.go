@@ -11,17 +11,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
 
-// A CheckResult is the outcome of a [Check].
+// A CheckResult is the outcome of a [StatusCheck].
 type CheckResult string
 
-// These are the possible results of a check. Only Failed makes a [Report] fail.
+// These are the possible results of a check. Only Failed makes a [StatusReport]
+// fail.
 const (
 	Passed  CheckResult = "ok"
 	Warning CheckResult = "warning"
 	Failed  CheckResult = "failed"
 )
 
-// A Check is one observation about a waypoint.
+// A StatusCheck is one observation about a waypoint.
 type StatusCheck struct {
 	// Name is the kind of check, such as "replicas" or "certificate".
 	Name    string      `json:"name"`
@@ -31,7 +32,7 @@ type StatusCheck struct {
 	Hint string `json:"hint,omitempty"`
 }
 
-// A Report is the result of [Status]. Scripts rely on its JSON keys.
+// A StatusReport is the result of [Status]. Scripts rely on its JSON keys.
 type StatusReport struct {
 	Namespace string        `json:"namespace"`
 	Gateway   string        `json:"gateway"`
@@ -94,8 +95,8 @@ func (r *StatusReport) checkGateway(f *NamespaceState) bool {
 	}
 }
 
-// checkCondition adds a check that passes if the status condition of o with the
-// given kind is true. The claim is the check's message.
+// checkCondition adds a check that passes if the Kubernetes object o has a true
+// status condition of the type kind. The argument claim is the check's message.
 func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
 	switch c := o.findCondition(kind); {
 	case c == nil:

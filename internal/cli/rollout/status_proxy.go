@@ -30,7 +30,8 @@ type proxyStatus struct {
 	requestCount float64
 }
 
-// readProxies queries the admin ports of all running pods, a few at a time.
+// readProxyStatuses queries the admin ports of all running pods, a few at a
+// time.
 func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
 	var proxies []*proxyStatus
 	var reads sync.WaitGroup
@@ -76,8 +77,8 @@ func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace st
 
 var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
 
-// readEndpoints fills in p from the admin endpoints, which it requests with
-// get.
+// readAdminEndpoints fills in p from the replica's admin endpoints. It calls
+// the function get to request each endpoint.
 func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) error {
 	decode := func(path string, v any) error {
 		body, err := get(path)

@@ -78,9 +78,10 @@ func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 	return names
 }
 
-// checkBinding checks that istiod has bound the Service or ServiceEntry o,
-// whose primary waypoint is own, to the waypoint being checked. It reports
-// whether o is labeled to use that waypoint, as its primary or as its canary.
+// checkWaypointBinding checks that istiod has bound the Service or ServiceEntry
+// o to the waypoint being checked. The argument own is the primary waypoint of
+// o. It reports whether o is labeled to use the checked waypoint, as its
+// primary or as its canary.
 func (r *StatusReport) checkWaypointBinding(o *kubeObject, own waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {
@@ -106,17 +107,17 @@ func (r *StatusReport) checkWaypointBinding(o *kubeObject, own waypointRef) bool
 	return true
 }
 
-// isEnrolled reports whether ztunnel handles the traffic of pod p. It checks
-// the labels as well as the annotation, because the annotation is not removed
-// if istio-cni is not running.
+// isInAmbientMesh reports whether ztunnel handles the traffic of pod p. It
+// checks the labels as well as the annotation, because the annotation is not
+// removed if istio-cni is not running.
 func (f *NamespaceState) isInAmbientMesh(p *kubeObject) bool {
 	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
 	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
 
-// checkEnrollment checks that the pods behind the waypoint, and the namespace's
-// other pods, are in the ambient mesh. Only ztunnel sends traffic to a
-// waypoint.
+// checkAmbientEnrollment checks that the pods behind the waypoint, and the
+// namespace's other pods, are in the ambient mesh. Only ztunnel sends traffic
+// to a waypoint.
 func (r *StatusReport) checkAmbientEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {

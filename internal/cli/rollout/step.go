@@ -18,8 +18,8 @@ import (
 type Step struct {
 	Args  []string
 	Stdin string // a manifest for standard input
-	// Until, if not nil, repeats the invocation until its output meets the
-	// condition. Otherwise the invocation runs once.
+	// RepeatUntil, if not nil, repeats the invocation until its output meets
+	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *OutputCondition
 	// change describes the step's effect on the cluster. It is nil for a step
 	// that only waits.
@@ -206,8 +206,8 @@ func awaitProgrammedStep(p waypointRef) Step {
 }
 
 // awaitBindingStep returns a step that waits until istiod reports that the
-// Service o is bound to the waypoint to or, if unbound is true, that it no
-// longer is.
+// Service o is bound to the given waypoint. If unbound is true, the step waits
+// until the Service is no longer bound to it.
 func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
 		Args: []string{

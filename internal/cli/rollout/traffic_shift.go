@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-// serviceTrafficSteps returns the steps that send percent of the connections of
-// Service s through the waypoint to, starting from any current percentage. The
-// remaining connections use the Service's previous waypoint.
+// serviceTrafficSteps returns the steps that send the given percentage of the
+// connections of Service s through newWaypoint, starting from any current
+// percentage. The remaining connections use the Service's previous waypoint.
 //
 // The first result checks that the previous waypoint exists and then changes
 // the labels. The second result waits for istiod to apply the change and
@@ -93,10 +93,9 @@ func (f *NamespaceState) awaitShiftSteps(s *kubeObject, newWaypoint, rest waypoi
 // canary waypoint.
 const canaryRejectedMessage = "Canary waypoint not attached"
 
-// fallbackWaypoint returns the waypoint that Service s uses apart from tried,
-// the waypoint being rolled out. That is its current waypoint, or its previous
-// one if it has fully moved to tried. The result is the zero value if there is
-// none.
+// fallbackWaypoint returns the waypoint that Service s uses apart from the one
+// being rolled out. That is its current waypoint, or its previous one if it has
+// fully moved to rolledOut. The result is the zero value if there is none.
 func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
 	now := f.waypointOf(s)
 	if now != rolledOut {

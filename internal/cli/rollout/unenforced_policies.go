@@ -76,8 +76,8 @@ func (s objectSet) applyChange(c *objectChange) {
 	s[key] = mergePatch(s[key], c.patch)
 }
 
-// mergePatch returns the result of applying the JSON merge patch (RFC 7396)
-// patch to the object to. It does not modify to.
+// mergePatch returns the result of applying a JSON merge patch (RFC 7396) to an
+// object. It does not modify the original object.
 func mergePatch(to, patch jsonObject) jsonObject {
 	out := maps.Clone(to)
 	if out == nil {

@@ -150,8 +150,9 @@ func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	}
 }
 
-// scriptPrelude returns the kubectl calls that must precede kubectl rollout
-// status in a script. Without them, it could report on the previous image.
+// preliminaryKubectlCalls returns the kubectl calls that must precede kubectl
+// rollout status in a script. Without them, it could report on the previous
+// image.
 func (r *readinessCondition) preliminaryKubectlCalls() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
@@ -218,9 +219,9 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 	return state
 }
 
-// await polls the waypoint with read until it meets the condition, and writes
-// each change of its state to log. It returns an error if the timeout expires
-// or a pod keeps failing.
+// await polls the waypoint by calling the function read until the waypoint
+// meets the condition, and writes each change of its state to log. It returns
+// an error if the timeout expires or a pod keeps failing.
 func (r *readinessCondition) await(
 	ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {

@@ -18,7 +18,7 @@ import (
 type Window struct {
 	Node    string    `json:"node"`
 	EndTime time.Time `json:"at"`
-	// Seconds is the length of the interval.
+	// DurationSeconds is the length of the interval.
 	DurationSeconds float64        `json:"seconds"`
 	Routes          []RouteStats   `json:"routes"`
 	Policies        []PolicyStats  `json:"policies"`
@@ -61,8 +61,9 @@ type FailureStats struct {
 	FailuresPerSecond      float64 `json:"per_second"`
 }
 
-// NewWindow returns the statistics for the interval between the samples from
-// and to. A counter that was reset in between is counted from zero.
+// NewWindow returns the traffic statistics for the interval between an earlier
+// and a later /top sample. A counter that was reset in between is counted from
+// zero.
 func NewWindow(from, to *admin.TopSnapshot) Window {
 	w := Window{
 		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
@@ -156,7 +157,7 @@ func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
 
 func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.DurationSeconds, 0.001) }
 
-// subtractCounts returns the histogram now minus the histogram earlier. Both
+// subtractHistograms returns the first latency histogram minus the second. Both
 // must be sorted by bucket bound.
 func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.DurationCount {
 	out := slices.Clone(now)
@@ -170,9 +171,9 @@ func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.Duration
 	return out
 }
 
-// quantile returns the upper bound, in milliseconds, of the bucket at which
-// counts reaches the given fraction of its total. It returns -1 if counts is
-// empty.
+// latencyQuantileMillis returns the upper bound, in milliseconds, of the bucket
+// at which counts reaches the given fraction of its total. It returns -1 if
+// counts is empty.
 func latencyQuantileMillis(counts []metrics.DurationCount, fraction float64) float64 {
 	var all, cumulative uint64
 	for _, c := range counts {

@@ -20,11 +20,12 @@ import (
 // Options holds the settings that an Istio user would configure outside the
 // manifests that the demo reads.
 type Options struct {
-	// AccessLog is the file for the access log, which has one line of JSON per
-	// request. If empty, there is no access log, which is Istio's default.
+	// AccessLogPath is the file for the access log, which has one line of JSON
+	// per request. If empty, there is no access log, which is Istio's default.
 	AccessLogPath string
-	// Collector is the host:port of an OTLP/gRPC collector that receives the
-	// spans of all requests. If empty, no tracing provider is configured.
+	// TraceCollectorAddr is the host:port of an OTLP/gRPC collector that
+	// receives the spans of all requests. If empty, no tracing provider is
+	// configured.
 	TraceCollectorAddr string
 	// JWKS is the JSON Web Key Set that is used for every JWT issuer.
 	JWKS string
@@ -46,8 +47,8 @@ func (r Resources) add(typeURL, name string, m proto.Message) {
 // Names returns the sorted names of the resources of the given type.
 func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Keys(r[typeURL])) }
 
-// A builder generates the xDS resources for a mesh. It records the first error
-// in err, so that its methods need not return errors.
+// A xdsBuilder generates the xDS resources for a mesh. It records the first
+// error in err, so that its methods need not return errors.
 type xdsBuilder struct {
 	mesh *manifests.Mesh
 	opts Options

@@ -92,8 +92,9 @@ func (b *xdsBuilder) connectAuthorityFilter() *listenerv3.Filter {
 }
 
 // httpConnectionManager returns the HTTP connection manager for a port. The
-// filters are in istiod's order: the policy filters, the standard filters of
-// every waypoint, the late filters, and then telemetry and the router.
+// filters are in istiod's order: those in the argument policy, the standard
+// filters of every waypoint, those in the argument late, and then telemetry and
+// the router.
 func (b *xdsBuilder) httpConnectionManager(
 	port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter,
 ) *hcmv3.HttpConnectionManager {

@@ -71,7 +71,8 @@ func (b *xdsBuilder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(options)}
 }
 
-// positive returns n, or nil if n is not positive. Istio uses 0 for "not set".
+// uint32IfPositive returns n, or nil if n is not positive. Istio uses 0 for
+// "not set".
 func uint32IfPositive(n int32) *wrapperspb.UInt32Value {
 	if n <= 0 {
 		return nil

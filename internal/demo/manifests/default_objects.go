@@ -17,8 +17,8 @@ type objectRef struct {
 	Port                  uint16
 }
 
-// objectOutline has the fields that the overlay reads from any object. Decoding
-// errors are ignored, because [Load] reports them.
+// objectOutline has the fields that [manifestIndex] reads from a Kubernetes
+// object of any kind. Decoding errors are ignored, because [Load] reports them.
 type objectOutline struct {
 	Metadata struct{ Labels map[string]string }
 	Spec     struct {
@@ -42,14 +42,16 @@ type labeledPod struct {
 	labels    map[string]string
 }
 
-// An overlay records which objects the user's manifests define and refer to.
+// A manifestIndex records which objects the user's manifests define and refer
+// to.
 type manifestIndex struct {
-	definedObjects        map[string]bool // by kind, and by [manifest.Resource.String]
-	hasWaypoint           bool
-	hosts                 hostParser
-	referencedGateways    []objectRef
-	referencedServices    []objectRef
-	externalHosts         map[string]bool                // by Service key; defined by a ServiceEntry
+	definedObjects     map[string]bool // by kind, and by [manifest.Resource.String]
+	hasWaypoint        bool
+	hosts              hostParser
+	referencedGateways []objectRef
+	referencedServices []objectRef
+	// By Service key; defined by a ServiceEntry.
+	externalHosts         map[string]bool
 	subsets               map[string][]map[string]string // labels by Service key
 	referencedAccounts    []Account
 	pods                  []labeledPod
@@ -57,14 +59,14 @@ type manifestIndex struct {
 	generatedDescriptions []string
 }
 
-// Complete adds defaults to own, so that a single policy or route can be tried
-// by itself. An object in own replaces the default with the same kind and name,
-// and any policy replaces all default policies. Complete also generates the
-// Services, pods and service accounts that own refers to but does not define,
-// and returns their descriptions.
+// CompleteWithDefaults adds the default manifests to userFiles, so that a
+// single policy or route can be tried by itself. A user's object replaces the
+// default with the same kind and name, and any policy replaces all default
+// policies. The function also generates the Services, pods and service accounts
+// that userFiles refers to but does not define, and returns their descriptions.
 //
-// If own has a waypoint and a Service, it is a whole mesh and is returned as
-// is.
+// If userFiles has a waypoint and a Service, it is a whole mesh and is returned
+// as is.
 func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
@@ -117,7 +119,7 @@ func outlineOf(r *manifest.Resource) *objectOutline {
 
 func serviceKey(namespace, name string) string { return "Service " + namespace + "/" + name }
 
-// define records that r exists.
+// recordDefinition records that r exists.
 func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
@@ -179,7 +181,8 @@ func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
 	}
 }
 
-// walk records the references in value, which is the content of field.
+// collectFieldReferences records the references in value, which is the content
+// of field.
 func (o *manifestIndex) collectFieldReferences(value any, field, namespace string) {
 	switch value := value.(type) {
 	case []any:

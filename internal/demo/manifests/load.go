@@ -21,11 +21,11 @@ type File struct {
 	// Subdirectory is the directory that contains the file, directly below a
 	// path that the user supplied. It is empty for a top-level file.
 	Subdirectory string
-	// Demo is true for the built-in manifests that complete a user's manifests.
-	// If such a file is loaded, the waypoint serves every Service that does not
-	// opt out or depend on another waypoint's policies. A user who supplies no
-	// Gateway is assumed to have created the waypoint with istioctl, in any
-	// namespace.
+	// BuiltIn is true for the built-in manifests that complete a user's
+	// manifests. If such a file is loaded, the waypoint serves every Service
+	// that does not opt out or depend on another waypoint's policies. A user
+	// who supplies no Gateway is assumed to have created the waypoint with
+	// istioctl, in any namespace.
 	BuiltIn bool
 }
 
@@ -79,14 +79,14 @@ func IsManifest(name string) bool {
 	return (ext == ".yaml" || ext == ".yml" || ext == ".json") && !strings.HasPrefix(filepath.Base(name), ".")
 }
 
-// A document is an object together with the file that defines it.
+// A manifestDocument is an object together with the file that defines it.
 type manifestDocument struct {
 	*manifest.Resource
 	file *File
 }
 
-// A reader collects the objects from all documents and then assembles them into
-// a Mesh.
+// A meshReader collects the objects from all documents and then assembles them
+// into a Mesh.
 type meshReader struct {
 	mesh         Mesh
 	namespaces   map[string]map[string]string // labels by namespace name
@@ -254,8 +254,8 @@ func (r *meshReader) readObject(d *manifestDocument) error {
 	return read(d)
 }
 
-// finish resolves the references between objects and completes the mesh. It
-// returns all errors that it finds.
+// completeMesh resolves the references between objects and completes the mesh.
+// It returns all errors that it finds.
 func (r *meshReader) completeMesh() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint

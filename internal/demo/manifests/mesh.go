@@ -24,8 +24,8 @@ type Mesh struct {
 	// Services are the Services that use the waypoint, sorted by namespace and
 	// name.
 	Services []*Service
-	// DirectServices are the Services that do not use the demo's waypoint. They
-	// receive requests only as the backend of a route.
+	// ServicesWithoutWaypoint are the Services that do not use the demo's
+	// waypoint. They receive requests only as the backend of a route.
 	ServicesWithoutWaypoint []*Service
 	Pods                    []*Pod
 	Accounts                []Account // all service accounts mentioned, sorted
@@ -39,7 +39,8 @@ type Mesh struct {
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
-	// Redefined is the first object that has two different definitions, if any.
+	// FirstRedefinedObject is the first object that has two different
+	// definitions, if any.
 	FirstRedefinedObject string
 }
 
@@ -71,7 +72,7 @@ type Service struct {
 	VIP             netip.Addr
 	Ports           []Port
 	Selector        map[string]string
-	// Demo is true for a built-in Service that was added to the user's
+	// BuiltIn is true for a built-in Service that was added to the user's
 	// manifests.
 	BuiltIn bool
 }
@@ -124,15 +125,15 @@ type Pod struct {
 	InDeployment    bool              // Workload names a Deployment
 	NamedPorts      map[string]uint16 // container ports by name
 	ContainerPorts  []uint16          // empty if none are declared
-	// HBONE is false if the pod is outside the mesh because of the label
+	// UsesHBONE is false if the pod is outside the mesh because of the label
 	// istio.io/dataplane-mode: none.
 	UsesHBONE bool
 
 	ztunnelRules authz.Chain
 }
 
-// Canonical returns the pod's canonical service and revision, which are derived
-// from its labels as in Istio.
+// CanonicalService returns the pod's canonical service and revision, which are
+// derived from its labels as in Istio.
 func (p *Pod) CanonicalService() (service, revision string) {
 	return firstLabel(p.Labels, p.Workload, "service.istio.io/canonical-name", "app.kubernetes.io/name", "app"),
 		firstLabel(p.Labels, "latest", "service.istio.io/canonical-revision", "app.kubernetes.io/version", "version")

@@ -36,7 +36,7 @@ type targetRef struct {
 	_ struct{} `others:"group namespace"`
 }
 
-// Attachment holds the fields that select where an extension runs. It is
+// PluginAttachment holds the fields that select where an extension runs. It is
 // exported because the decoder sets it as an embedded struct.
 type PluginAttachment struct {
 	TargetRef  *targetRef       `json:"targetRef"`
@@ -48,7 +48,7 @@ type PluginAttachment struct {
 }
 
 // WasmModule holds the fields that configure a Wasm module. It is exported for
-// the same reason as [Attachment].
+// the same reason as [PluginAttachment].
 type WasmModule struct {
 	URL          string           `json:"url"`
 	PluginConfig manifest.RawJSON `json:"pluginConfig"`

@@ -25,8 +25,8 @@ type Route struct {
 	created      time.Time
 }
 
-// A Parent is a Service that a route is attached to. A Port of 0 means all of
-// the Service's ports.
+// A RouteParent is a Service that a route is attached to. A Port of 0 means all
+// of the Service's ports.
 type RouteParent struct {
 	Namespace, Name string
 	Port            uint16
@@ -46,7 +46,7 @@ type Rule struct {
 	DirectResponse *networkingv1.HTTPDirectResponse
 }
 
-// A Match is a set of conditions on a request, all of which must be met.
+// A RouteMatch is a set of conditions on a request, all of which must be met.
 type RouteMatch struct {
 	Path    *PathMatch   `json:"path"`
 	Headers []ValueMatch `json:"headers"`
@@ -76,8 +76,8 @@ type ValueMatch struct {
 	Value string `json:"value"`
 }
 
-// A Filter modifies a request or its response. Only the field that corresponds
-// to Type is set.
+// A RouteFilter modifies a request or its response. Only the field that
+// corresponds to Type is set.
 type RouteFilter struct {
 	Type     string          `json:"type"`
 	Request  *HeaderModifier `json:"requestHeaderModifier"`

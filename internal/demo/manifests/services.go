@@ -116,9 +116,9 @@ func (r *meshReader) resolveServices() error {
 	return r.enrollServices()
 }
 
-// allocateIP returns an address in the range from and marks it as taken. The
-// address is derived from a hash of name, and the next free one is used if it
-// is taken.
+// allocateIP returns an address in the given prefix and adds it to the set
+// taken. The address is derived from a hash of name. If that address is in use,
+// the next free one is chosen.
 func allocateIP(from netip.Prefix, name string, taken map[netip.Addr]bool) netip.Addr {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name)) // writing to a hash cannot fail

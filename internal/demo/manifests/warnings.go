@@ -47,16 +47,16 @@ func (r *meshReader) skipField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
-// skipOtherFields calls skipField for each field of m that is set and is not in
-// supported. The message m is at path in d.
+// skipUnsupportedFields calls skipField for each field of m that is set and is
+// not in supported. The message m is at path in d.
 func (r *meshReader) skipUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
 	for _, name := range unsupportedFields(m, supported...) {
 		r.skipField(d, path+"."+name)
 	}
 }
 
-// otherFields returns the JSON names of the fields of m that are set and are
-// not in supported.
+// unsupportedFields returns the JSON names of the fields of m that are set and
+// are not in supported.
 func unsupportedFields(m proto.Message, supported ...string) []string {
 	var names []string
 	message := m.ProtoReflect()

@@ -38,7 +38,7 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
 }
 
-// Tunnel opens an HBONE tunnel from the pod from to target, which is a
+// Tunnel opens an HBONE tunnel from the given client pod to target, which is a
 // VIP:port, through the waypoint at the given address. The waypoint's
 // certificate must have the given identity.
 func (c *Client) Tunnel(

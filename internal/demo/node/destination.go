@@ -40,10 +40,11 @@ type runningPod struct {
 	stop     context.CancelFunc
 
 	mu sync.Mutex
-	// current is the pod from the latest manifests, which has the current
+	// latestPod is the pod from the latest manifests, which has the current
 	// policies.
 	latestPod *manifests.Pod
-	// open holds the tunnels in use, so that a policy change can reset them.
+	// openTunnels holds the tunnels in use, so that a policy change can reset
+	// them.
 	openTunnels map[*h2.Stream]tunnelPeer
 }
 
@@ -53,8 +54,8 @@ type tunnelPeer struct {
 	port      uint16
 }
 
-// admit reports whether the pod's policies allow the tunnel, and tracks it if
-// they do.
+// admitTunnel reports whether the pod's policies allow the tunnel, and tracks
+// it if they do.
 func (r *runningPod) admitTunnel(s *h2.Stream, peer tunnelPeer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,9 +91,9 @@ func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *Desti
 	return &Destination{ca: authority, network: network, log: log, pods: map[netip.Addr]*runningPod{}}
 }
 
-// Sync starts and stops pods so that exactly the given pods are running. The
-// backends map gives, by pod IP, the host:port of a user's server that replaces
-// the pod's built-in application.
+// SyncPods starts and stops pods so that exactly the given pods are running.
+// The backends map gives, by pod IP, the host:port of a user's server that
+// replaces the pod's built-in application.
 func (d *Destination) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

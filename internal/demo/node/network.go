@@ -32,8 +32,9 @@ func NewNetwork() *Network {
 	}
 }
 
-// SetRoute maps the address virtual to the real address socket. Port 0 in
-// virtual matches all ports. An empty socket removes the mapping.
+// SetRoute maps a virtual pod address to the real address of a socket. Port 0
+// in the virtual address matches all ports. An empty socket address removes the
+// mapping.
 func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

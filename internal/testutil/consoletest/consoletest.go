@@ -41,7 +41,7 @@ import (
 	"testing"
 )
 
-// A Main runs the program under test with args, which exclude the program's
+// A MainFunc runs the program under test with args, which exclude the program's
 // name, and returns its exit code.
 type MainFunc func(args []string, stdin io.Reader, stdout, stderr io.Writer) int
 

@@ -1,7 +1,7 @@
 // Package meshgen generates directories of manifests that resemble a real mesh,
 // for tests and benchmarks that need large inputs.
 //
-//	err := meshgen.Write(dir, meshgen.Options{PolicyCount: 20_000})
+//	err := meshgen.WriteManifests(dir, meshgen.Options{PolicyCount: 20_000})
 //
 // Each team has a namespace with Services, their Deployments, and twenty
 // policies. Most policies apply to one Service, through targetRefs or a pod
@@ -18,13 +18,13 @@ import (
 	"strings"
 )
 
-// Options configures [Write].
+// Options configures [WriteManifests].
 type Options struct {
 	// PolicyCount is the approximate number of AuthorizationPolicies to
 	// generate.
 	PolicyCount int
-	// Changed adds a method to one rule in the first namespace, so that two
-	// generated directories can be compared.
+	// ChangeOneRule adds a method to one rule in the first namespace, so that
+	// two generated directories can be compared.
 	ChangeOneRule bool
 	// Varied makes the mesh more like one that has grown over years. Each
 	// namespace gets twelve Services, and each policy has one to four distinct
@@ -39,8 +39,8 @@ const (
 	variedServicesPerNamespace = 12 // with Options.Varied
 )
 
-// Write creates in dir one subdirectory for each namespace and one for the
-// mesh-wide resources.
+// WriteManifests creates in dir one subdirectory for each namespace and one for
+// the mesh-wide resources.
 func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
@@ -84,7 +84,7 @@ spec:
     - source: {namespaces: [legacy]}
 `
 
-// A team generates the manifests of one namespace.
+// A teamNamespace generates the manifests of one namespace.
 type teamNamespace struct {
 	name           string
 	number         int

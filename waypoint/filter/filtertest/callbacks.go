@@ -35,8 +35,8 @@ type FakeCallbacks struct {
 	// argument of SetBody.
 	BodySource   filter.BodySource
 	ReplacedBody []byte
-	// If BudgetExhausted is true, Hold fails. HeldBytes is the total that
-	// filters have reserved with Hold.
+	// If BudgetExhausted is true, HoldMemory fails. HeldBytes is the total that
+	// filters have reserved with HoldMemory.
 	BudgetExhausted bool
 	HeldBytes       int
 
@@ -107,11 +107,11 @@ func (w *completeBody) Close()                  {}
 // Trailer returns l.Trailers.
 func (l *FakeCallbacks) Trailer() *header.Fields { return l.Trailers }
 
-// OnEnd registers f to be called by [FakeCallbacks.End].
+// OnEnd registers f to be called by [FakeCallbacks.EndRequest].
 func (l *FakeCallbacks) OnEnd(f func()) { l.endCallbacks = append(l.endCallbacks, f) }
 
-// End simulates the end of the request by calling the functions passed to
-// OnEnd.
+// EndRequest simulates the end of the request by calling the functions passed
+// to OnEnd.
 func (l *FakeCallbacks) EndRequest() {
 	for _, f := range l.endCallbacks {
 		f()
@@ -119,8 +119,8 @@ func (l *FakeCallbacks) EndRequest() {
 	l.endCallbacks = nil
 }
 
-// Hold adds n to l.HeldBytes. It returns false instead if l.BudgetExhausted is
-// set.
+// HoldMemory adds n to l.HeldBytes. It returns false instead if
+// l.BudgetExhausted is set.
 func (l *FakeCallbacks) HoldMemory(n int) bool {
 	if l.BudgetExhausted {
 		return false
@@ -129,8 +129,8 @@ func (l *FakeCallbacks) HoldMemory(n int) bool {
 	return true
 }
 
-// Reserve returns a reservation whose budget is empty if l.BudgetExhausted is
-// set, and unlimited otherwise.
+// NewReservation returns a memory reservation whose budget is empty if
+// l.BudgetExhausted is set, and unlimited otherwise.
 func (l *FakeCallbacks) NewReservation() *filter.Reservation {
 	return filter.NewReservation(fakeBudget{exhausted: l.BudgetExhausted})
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An Action is the result of a match.
+// An Action specifies the filters that run for a request that a [Matcher] has
+// matched.
 type Action struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
 	Filters []filter.HTTP
-	// Unsampled is the fraction of matching requests, from 0 to 1, for which no
-	// filter runs.
+	// UnsampledFraction is the fraction of matching requests, from 0 to 1, for
+	// which no filter runs.
 	UnsampledFraction float64
 }
 
@@ -35,8 +36,8 @@ type Filter struct {
 	Default Action
 }
 
-// A selection holds the filters that the matcher selected for a request, and
-// the number of them that have run.
+// A filterSelection holds the filters that the matcher selected for a request,
+// and the number of them that have run.
 type filterSelection struct {
 	filters  []filter.HTTP
 	ranCount int
@@ -47,7 +48,8 @@ func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
 	if action == nil {
 		action = &f.Default
 	}
-	if action.UnsampledFraction > 0 && rand.Float64() < action.UnsampledFraction { // Sampling needs no secrecy.
+	// Sampling needs no secrecy.
+	if action.UnsampledFraction > 0 && rand.Float64() < action.UnsampledFraction {
 		return &filterSelection{}
 	}
 	return &filterSelection{filters: action.Filters}
@@ -76,7 +78,7 @@ func (f *Filter) Response(x *filter.Exchange) {
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).runResponseFilters(x) }
 
-// respond passes the response through the filters in reverse order.
+// runResponseFilters passes the response through the filters in reverse order.
 func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
 		if r, ok := inner.(filter.Responder); ok && i < s.ranCount {

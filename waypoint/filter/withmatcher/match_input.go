@@ -15,7 +15,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// An input returns an attribute of a request, or false if it is absent.
+// A matchInput returns an attribute of a request, or false if it is absent.
 type matchInput func(x *filter.Exchange) (string, bool)
 
 func compileInput(config *anypb.Any) (matchInput, error) {

@@ -24,8 +24,9 @@ type Matcher struct {
 	filters []filter.HTTP // of all actions
 }
 
-// A node returns the action for a request, or nil if it has none. As in Envoy,
-// the search then continues with the next candidate.
+// A matcherNode is a part of a compiled matcher. It returns the action for a
+// request, or nil if it has none. After a nil result, the search continues with
+// the next candidate, as in Envoy.
 type matcherNode func(x *filter.Exchange) *Action
 
 type predicate func(x *filter.Exchange) bool
@@ -38,7 +39,8 @@ func (m *Matcher) match(x *filter.Exchange) *Action {
 	return m.root(x)
 }
 
-// Compile compiles a matcher. It calls action for each of its actions.
+// Compile compiles the xDS matcher m. It calls the function action to compile
+// the configuration of each action in m.
 func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) (*Matcher, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
@@ -212,8 +214,8 @@ func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredica
 	}, err
 }
 
-// Convert copies a matcher message between its Envoy and xDS variants, which
-// have the same wire format.
+// ConvertMatcher copies a matcher message between its Envoy and xDS variants,
+// which have the same wire format.
 func ConvertMatcher(from, to proto.Message) error {
 	b, err := proto.Marshal(from)
 	if err != nil {

@@ -59,8 +59,8 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 	return g
 }
 
-// startMeasurement starts measuring minRTT. It saves the current limit and
-// lowers it to probeConcurrency.
+// startMinRTTMeasurement starts measuring minRTT. It saves the current limit
+// and lowers it to probeConcurrency.
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 	g.measuringMinRTT, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency,
 		g.latencies[:0], now
@@ -106,8 +106,8 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 // More samples would not improve the estimate.
 const maxSamples = 10_000
 
-// advance starts a minRTT measurement or updates the limit, if either is due at
-// now.
+// runDueUpdates starts a minRTT measurement or updates the limit, if either is
+// due at now.
 func (g *gradientController) runDueUpdates(now time.Time) {
 	switch {
 	case g.measuringMinRTT:
@@ -149,6 +149,6 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	}
 }
 
-// maxUpdatesAtMin is the number of consecutive updates that may leave the limit
-// at its minimum before minRTT is measured again.
+// maxUpdatesAtMinLimit is the number of consecutive updates that may leave the
+// limit at its minimum before minRTT is measured again.
 const maxUpdatesAtMinLimit = 5

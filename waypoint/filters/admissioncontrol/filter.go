@@ -67,8 +67,9 @@ type httpFilter struct {
 	httpSuccessRanges                                     []*typev3.Int32Range
 	grpcSuccessCodes                                      []uint32
 	aggression, successThreshold, maxRejectionProbability float64
-	rpsThreshold                                          uint32 // below this rate, nothing is rejected
-	recentOutcomes                                        slidingWindow
+	// Below this rate, nothing is rejected.
+	rpsThreshold   uint32
+	recentOutcomes slidingWindow
 
 	rejected, succeeded, failed *metrics.Counter
 }
@@ -94,7 +95,8 @@ func compile(
 		f.grpcSuccessCodes = defaultGRPCSuccessCodes
 	}
 	if p := c.GetSrThreshold(); p != nil {
-		if f.successThreshold = p.GetDefaultValue().GetValue() / 100; f.successThreshold < 0.01 { // as in Envoy
+		// As in Envoy.
+		if f.successThreshold = p.GetDefaultValue().GetValue() / 100; f.successThreshold < 0.01 {
 			return nil, fmt.Errorf("sr_threshold: must be at least 1%%")
 		}
 	}

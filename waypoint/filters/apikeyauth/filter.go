@@ -48,11 +48,12 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// settings holds the compiled configuration of the filter or of a route. A nil
-// field in a route's settings leaves the filter's value in effect.
+// authSettings holds the compiled configuration of the filter or of a route. A
+// nil field in a route's settings leaves the filter's value in effect.
 type authSettings struct {
-	// clients maps the SHA-256 hash of each API key to the client's name.
-	// Hashing prevents the lookup time from revealing anything about the keys.
+	// clientsByKeyHash maps the SHA-256 hash of each API key to the client's
+	// name. Hashing prevents the lookup time from revealing anything about the
+	// keys.
 	clientsByKeyHash map[[sha256.Size]byte]string
 	keySources       []*keyv3.KeySource
 	forwarding       *keyv3.Forwarding

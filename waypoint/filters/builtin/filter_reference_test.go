@@ -42,7 +42,8 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	}
 }
 
-// filterTables returns the generated part of the page.
+// filterTables returns the generated Markdown tables of the filter reference
+// page.
 func filterTables() string {
 	r, _ := newTestRegistry()
 	var b strings.Builder

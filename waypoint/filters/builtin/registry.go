@@ -87,7 +87,7 @@ type Dependencies struct {
 	Format format.Options
 	// Clusters provides connections to the external services that filters call.
 	// Node is the name by which those services know this proxy (node.cluster).
-	// Services tracks which of the services are failing. Log receives the log
+	// Outages tracks which of the services are failing. Log receives the log
 	// output of scripts.
 	Clusters *cluster.Manager
 	Node     string

@@ -12,7 +12,7 @@ const (
 	sweepInterval = time.Second
 )
 
-// A rate describes a token bucket.
+// A bucketRate holds the refill interval and the capacity of a token bucket.
 type bucketRate struct {
 	tokenInterval time.Duration // between two tokens
 	burst         int64
@@ -22,12 +22,13 @@ type bucketRate struct {
 // data that the client sends.
 type bucketKey struct {
 	id uint64
-	// owner identifies the client and the Service of the request. It is also
-	// the ID of that client's overflow bucket.
+	// ownerHash identifies the client and the Service of the request. It is
+	// also the ID of that client's overflow bucket.
 	ownerHash uint64
 }
 
-// A bucket is stored as the time at which it will be full again.
+// A bucket is a token bucket, represented by the time at which it will be full
+// again.
 type bucket struct {
 	fullAt    time.Duration
 	ownerHash uint64 // of the request that created it
@@ -51,11 +52,13 @@ type bucketTable struct {
 	sweepThreshold int // the number of buckets at which the next sweep is worthwhile
 }
 
-// spareKey selects the table's spare bucket.
+// spareBucketKey selects a table's spare bucket, which clients share when the
+// table has no room for more buckets.
 var spareBucketKey = bucketKey{}
 
-// check returns the bucket that a request with the given key uses, and how long
-// it is until that bucket has a token. It takes no token.
+// findBucketAndWait returns the key of the bucket that a request with the given
+// key uses, and the time until that bucket has a token. It does not remove a
+// token.
 func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.id]
 	if !ok {
@@ -101,7 +104,8 @@ func (t *bucketTable) sweep(now time.Duration) {
 	t.lastSweep, t.sweepThreshold = now, 2*len(t.buckets)
 }
 
-// take removes a token from the bucket that check returned.
+// takeToken removes a token from the bucket with the given key, which
+// findBucketAndWait must have returned.
 func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
 	if key == spareBucketKey {
 		t.spareFullAt = max(t.spareFullAt, now) + r.tokenInterval

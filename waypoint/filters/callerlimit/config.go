@@ -19,10 +19,10 @@ const (
 	// maxLimits keeps the state of a request on the stack, and a plugin's
 	// buckets below 32 MiB.
 	maxLimits = 16
-	// minInterval keeps the rounding of a rate to nanoseconds below 0.1%.
+	// minTokenInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minTokenInterval = time.Microsecond
-	// maxRefill is the longest time that an empty bucket may take to fill. It
-	// keeps the arithmetic far from overflow.
+	// maxRefillTime is the longest time that an empty bucket may take to fill.
+	// It keeps the arithmetic far from overflow.
 	maxRefillTime = 366 * 24 * time.Hour
 )
 
@@ -33,7 +33,8 @@ type Config struct {
 	DryRun bool `json:"dryRun"`
 }
 
-// A Limit is one token bucket per Service, or one per value of Per.
+// A Limit configures one rate limit. It has one token bucket for each Service,
+// or one for each value of the request attribute that its Per field selects.
 type Limit struct {
 	// Name appears in logs and metrics. The default is the position, as in
 	// "limits[0]".
@@ -51,10 +52,10 @@ type Limit struct {
 	Match
 }
 
-// A limit is a compiled [Limit].
+// A compiledLimit is a compiled [Limit].
 type compiledLimit struct {
 	name, summary string
-	// definition is equal for limits that can share their buckets across a
+	// definitionKey is equal for limits that can share their buckets across a
 	// push.
 	definitionKey string
 	rate          bucketRate
@@ -93,7 +94,8 @@ func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 	return limits, nil
 }
 
-// compile returns errors that begin with the name of a field.
+// compile validates and compiles one limit of a WasmPlugin in the given
+// namespace. Its errors begin with the name of the invalid field.
 func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	count, period, err := parseRate(spec.Rate)
 	if err != nil {

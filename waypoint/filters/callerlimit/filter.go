@@ -47,7 +47,7 @@ type tableKey struct {
 	duplicateIndex     int // distinguishes a plugin's identical limits
 }
 
-// A Series identifies the counter of one limit.
+// A CounterKey identifies the counter of one limit.
 type CounterKey struct {
 	Plugin, Limit string
 	DryRun        bool
@@ -58,7 +58,8 @@ func NewRegistry(events *eventlog.Log) *Registry {
 	return &Registry{events: events, start: time.Now(), hashSeed: maphash.MakeSeed()}
 }
 
-// Exceeded yields the number of requests that have exceeded each active limit.
+// ExceededCounts yields the number of requests that have exceeded each active
+// limit.
 func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
 	for series, n := range r.counters.All {
 		if !yield(series, n.Load()) {
@@ -99,7 +100,8 @@ type limiter struct {
 	mu *sync.Mutex
 }
 
-// A charge is a request's claim on one limit.
+// A tokenCharge describes the token that a request needs from one limit's
+// bucket.
 type tokenCharge struct {
 	limit          *compiledLimit
 	key            bucketKey
@@ -199,7 +201,7 @@ func (l *limiter) logDryRun(limit *compiledLimit, r *extend.Request, service str
 
 type dryRunEvent struct{ service, reason string }
 
-// Line implements [eventlog.Event].
+// LogLine implements [eventlog.Event].
 func (e dryRunEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
 		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}

@@ -43,8 +43,9 @@ func mustCompile(t testing.TB, r *Registry, config string) filter.HTTP {
 
 func newRegistry() *Registry { return NewRegistry(eventlog.New(nil)) }
 
-// newRequest builds a request from words: POST, /PATH, as=NAMESPACE/ACCOUNT,
-// to=SERVICE, port=N, user=HEADER and jwt=ISSUER/SUBJECT.
+// newRequest builds a test request from spec, a space-separated list of any of
+// POST, /PATH, as=NAMESPACE/ACCOUNT, to=SERVICE, port=N, user=HEADER and
+// jwt=ISSUER/SUBJECT.
 func newRequest(spec string) *filter.Exchange {
 	method, path, values := "GET", "/", map[string]string{"as": "web/front", "to": "cart", "port": "80"}
 	for word := range strings.FieldsSeq(spec) {
@@ -73,8 +74,8 @@ func newRequest(spec string) *filter.Exchange {
 	return x
 }
 
-// sendRequest runs the request that words describes through f. It returns "ok",
-// or the Retry-After header of the rejection.
+// sendRequest builds a request from spec with newRequest and runs it through f.
+// It returns "ok", or the Retry-After header of the rejection.
 func sendRequest(f filter.HTTP, spec string) string {
 	x := newRequest(spec)
 	if f.Request(x) == filter.Continue {

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 )
 
-// A grouping is the parsed form of [Limit.Per]. It determines which requests
-// share a bucket.
+// A requestGrouping is the parsed form of [Limit.Per]. It determines which
+// requests share a bucket.
 type requestGrouping struct {
 	kind      string   // "", "client", "namespace", "header" or "claim"
 	header    string   // in lowercase
@@ -88,8 +88,8 @@ func claimString(v *structpb.Value) string {
 	return fmt.Sprint(v.AsInterface())
 }
 
-// maxLoggedValue is the maximum number of bytes of a client-supplied value that
-// appear in the log.
+// maxLoggedValueBytes is the maximum number of bytes of a client-supplied value
+// that appear in the log.
 const maxLoggedValueBytes = 64
 
 // describeCaller returns a description of the request's sender for the log.
@@ -103,8 +103,8 @@ func (p requestGrouping) describeCaller(r *extend.Request) string {
 	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])
 }
 
-// isCredential reports whether a header probably holds a secret, which must not
-// be logged.
+// isCredentialHeader reports whether a header probably holds a secret, which
+// must not be logged.
 func isCredentialHeader(header string) bool {
 	return slices.ContainsFunc([]string{
 		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",

@@ -24,10 +24,11 @@ import (
 // a call to a service. The filter must not reply, and returns [filter.Abandon].
 var ErrAborted = errors.New("client disconnected")
 
-// Call runs call with a context that expires after timeout, or never if timeout
-// is 0. The context is canceled with the cause [ErrAborted] when the request x
-// is aborted. If x has already been aborted, Call returns ErrAborted without
-// running call.
+// Call makes a call to an external service on behalf of the request x, by
+// running the function call. The function's context expires after timeout, or
+// never if timeout is 0. The context is canceled with the cause [ErrAborted]
+// when the request is aborted. If x has already been aborted, Call returns
+// ErrAborted without running the function.
 func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -38,8 +39,8 @@ func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Conte
 	return CallWithTimeout(ctx, timeout, call)
 }
 
-// WaitFor blocks until it receives from ready. It returns [ErrAborted] if the
-// request x is aborted first.
+// WaitUnlessAborted blocks until it receives from the channel ready. It returns
+// [ErrAborted] if the request x is aborted first.
 func WaitUnlessAborted(x *filter.Exchange, ready <-chan struct{}) error {
 	return Call(x, 0, func(ctx context.Context) error {
 		select {
@@ -70,8 +71,9 @@ func (d timeoutError) Error() string {
 }
 func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// SelectMetadata returns the metadata to send to a service. It contains each of
-// namespaces for which find returns a non-nil struct.
+// SelectMetadata returns the metadata to send to an external service. It calls
+// the function find for each of the given namespaces, and includes the results
+// that are not nil.
 func SelectMetadata(namespaces []string, find func(namespace string) *structpb.Struct) *corev3.Metadata {
 	out := &corev3.Metadata{}
 	for _, name := range namespaces {

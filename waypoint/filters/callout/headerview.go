@@ -87,7 +87,7 @@ func (v HeaderView) Get(name string, i int) (string, bool) {
 	return "", false
 }
 
-// Joined returns all values of the named header, joined by commas.
+// JoinedValues returns all values of the named header, joined by commas.
 func (v HeaderView) JoinedValues(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
@@ -98,8 +98,8 @@ func (v HeaderView) JoinedValues(name string) (string, bool) {
 	return v.Head.Joined(name)
 }
 
-// A SetResult is the outcome of [HeaderView.Set]. As in Envoy, filters differ
-// in which outcomes they treat as errors.
+// A SetHeaderResult is the outcome of [HeaderView.Set]. As in Envoy, filters
+// differ in which outcomes they treat as errors.
 type SetHeaderResult uint8
 
 // The results of [HeaderView.Set]. The headers have changed only if the result

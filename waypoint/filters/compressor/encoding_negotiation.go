@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A negotiation is the per-request state that all compressor filters in a chain
-// share to decide which of them compresses the response.
+// An encodingNegotiation is the per-request state that all compressor filters
+// in a chain share to decide which of them compresses the response.
 type encodingNegotiation struct {
 	participants []negotiationParticipant // in filter chain order
 	decided      bool
@@ -19,8 +19,8 @@ type encodingNegotiation struct {
 	outcome      negotiationOutcome
 }
 
-// A participant is the per-request state of a compressor filter that has seen
-// the request.
+// A negotiationParticipant is the per-request state of a compressor filter that
+// has seen the request.
 type negotiationParticipant struct {
 	filter            *httpFilter
 	codec             *codec

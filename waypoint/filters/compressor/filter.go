@@ -72,8 +72,8 @@ type httpFilter struct {
 	uncompressibleCodes []uint32
 }
 
-// A direction holds the compression settings and counters for either requests
-// or responses.
+// A directionConfig holds the compression settings and counters for either
+// requests or responses.
 type directionConfig struct {
 	enabled             bool
 	minLength           uint64
@@ -189,8 +189,8 @@ func (d *directionConfig) allowsContentType(h *header.Fields) bool {
 	return slices.Contains(d.contentTypes, strings.ToLower(t)) || d.contentTypeMatchers.Match(t)
 }
 
-// A perRoute is a compiled CompressorPerRoute. A nil field leaves the filter's
-// setting in effect.
+// A routeConfig is a compiled CompressorPerRoute. A nil field leaves the
+// filter's setting in effect.
 type routeConfig struct {
 	filter.NoteList
 	responseEnabled      *wrapperspb.BoolValue // whether to compress responses
@@ -291,8 +291,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// unreportedReason represents any reason for skipping compression that
-// x-envoy-compression-status has no value for.
+// unreportedSkipReason is the placeholder for a reason to skip compression that
+// the x-envoy-compression-status header cannot express.
 const unreportedSkipReason = "-"
 
 // skipReason returns the reason why a sufficiently long response must not be

@@ -28,8 +28,9 @@ type Library struct {
 	Open DecoderOpener
 }
 
-// An Opener returns a reader that decompresses r, which is not empty. It calls
-// reserve with the memory that the reader needs, and fails if reserve does.
+// A DecoderOpener returns a reader that decompresses r, which is not empty. It
+// calls reserve with the memory that the reader needs, and fails if reserve
+// does.
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // Settings is the compiled configuration of a [Library].
@@ -103,8 +104,8 @@ type encoder struct {
 	w   Writer
 }
 
-// maxChunkSize is the memory, in bytes, that is reserved for an encoder's most
-// recent output.
+// encoderOutputBytes is the memory, in bytes, that is reserved for an encoder's
+// most recent output.
 const encoderOutputBytes = 32 << 10
 
 // startCompression passes the current message's body through a pooled encoder,

@@ -124,7 +124,8 @@ func (b *decompressedBody) addTrailers() {
 	b.trailers.SetName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
-// reserve charges memory to the budget until release is called.
+// reserveMemory charges the given number of bytes to the memory budget until
+// releaseMemory is called.
 func (b *decompressedBody) reserveMemory(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -49,7 +49,8 @@ type httpFilter struct {
 	trailerPrefix     string // of the trailers with the byte counts
 }
 
-// direction holds the settings and counters for requests or for responses.
+// directionConfig holds the settings and counters for requests or for
+// responses.
 type directionConfig struct {
 	enabled, ignoreNoTransform bool
 
@@ -106,8 +107,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.Fields, &f.response) }
 
-// decompress replaces the body of the current message, whose headers are
-// fields, if the filter applies to it.
+// decompress replaces the body of the current request or response with its
+// decompressed form, if the filter applies to that message. The argument fields
+// holds the message's headers.
 func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *directionConfig) {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return

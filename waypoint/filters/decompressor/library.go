@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// defaultRatio is Envoy's default max_inflate_ratio for gzip, and its fixed
-	// limit for the other libraries.
+	// defaultMaxInflateRatio is Envoy's default max_inflate_ratio for gzip, and
+	// its fixed limit for the other libraries.
 	defaultMaxInflateRatio = 100
 	// defaultChunkSize is Envoy's default chunk_size.
 	defaultChunkSize = 4096
@@ -28,11 +28,12 @@ const (
 	gzipMemory = 48 << 10
 	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
 	maxZstdWindow = 8 << 20
-	// zstdBuffers covers the block buffers and tables of a zstd decoder.
+	// zstdBufferBytes covers the block buffers and tables of a zstd decoder.
 	zstdBufferBytes = 1 << 20
 )
 
-// A library decodes one content coding.
+// A decoderLibrary decompresses bodies that have one particular
+// Content-Encoding.
 type decoderLibrary struct {
 	encoding, statName string
 	open               compressor.DecoderOpener

@@ -21,7 +21,7 @@ type Deps struct {
 	// routes: format strings, expressions and the node's name.
 	Routes route.Options
 	// Clusters provides connections to the external services that filters call.
-	// Services tracks when those services fail and recover, and may be nil.
+	// Outages tracks when those services fail and recover, and may be nil.
 	Clusters *cluster.Manager
 	Outages  *callout.OutageTracker
 	// Decisions and Denials record the decisions of authorization services.

@@ -84,9 +84,9 @@ type decisionKey struct {
 	allowed, dryRun bool
 }
 
-// decisionFor returns the shared description of the service's decision for a
-// policy. The descriptions are cached, and their number is bounded by the
-// number of policies.
+// cachedPolicyOutcome returns the shared [rbac.PolicyOutcome] that describes
+// the authorization service's decision for a policy. The outcomes are cached,
+// and their number is bounded by the number of policies.
 func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *rbac.PolicyOutcome {
 	k := decisionKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {
@@ -101,9 +101,9 @@ func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *r
 }
 
 // attributeContext returns the attributes of the connection c for a check
-// request. m is the dynamic metadata of the connection or of a request. Inside
-// a tunnel, the principals are read from filter state with the function state;
-// Envoy sends no principals there.
+// request. m is the dynamic metadata of the connection or of a request. The
+// argument state looks up filter state, from which the principals are read
+// inside a tunnel. Envoy sends no principals there.
 func (f *baseFilter) attributeContext(
 	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
 ) *servicev3.AttributeContext {

@@ -135,8 +135,9 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 	return &servicev3.CheckRequest{Attributes: out}
 }
 
-// addHeaders adds the allowed headers of h to the check request http. Repeated
-// headers are joined with commas unless encode_raw_headers is set.
+// addHeaders copies the allowed headers of h to the HTTP attributes of a check
+// request. Repeated headers are joined with commas unless encode_raw_headers is
+// set.
 func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
 	add := func(name, value string) {
 		if a.rawHeaders {

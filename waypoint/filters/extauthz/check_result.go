@@ -72,8 +72,9 @@ func (m *headerMutation) apply(h *header.Fields) {
 	}
 }
 
-// applyMutations applies the header and query mutations of the result a to the
-// request. It returns an error if a mutation is invalid or forbidden.
+// applyMutations applies the header and query mutations in the authorization
+// service's result to the request x. It returns an error if a mutation is
+// invalid or forbidden.
 func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	if err := f.validateHeaders("response header", a.responseHeaders); err != nil {
 		return err

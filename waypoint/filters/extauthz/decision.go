@@ -104,9 +104,10 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 	return out
 }
 
-// applyResult allows or denies the request according to the service's result a,
-// and records the decision. routeCluster is the cluster of the request's route,
-// and elapsed is the duration of the call.
+// applyResult allows or denies the request according to the argument a, which
+// is the authorization service's result, and records the decision. routeCluster
+// is the cluster of the request's route, and elapsed is the duration of the
+// call.
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
 ) filter.Action {

@@ -148,9 +148,9 @@ func TestInvalidResponseReason(t *testing.T) {
 	}
 }
 
-// TestDecisionIsRecorded verifies that the record names the policy that
-// triggered the check, or else the filter. The reason for an allowed request is
-// recorded only on request.
+// TestDecisionIsRecorded verifies that the telemetry record names the policy
+// that triggered the check, or else the filter. The reason for allowing a
+// request is recorded only if telemetry needs it.
 func TestDecisionIsRecorded(t *testing.T) {
 	const (
 		mark   = "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]"
@@ -197,8 +197,9 @@ func TestDecisionIsRecorded(t *testing.T) {
 	}
 }
 
-// TestPolicyTiming verifies that policy time is measured only on request, and
-// that it starts at the first policy filter.
+// TestPolicyTiming verifies that the time spent on policies is measured only if
+// telemetry needs it, and that the measurement starts at the first policy
+// filter.
 func TestPolicyTiming(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
@@ -258,8 +259,8 @@ func TestPerClusterCounters(t *testing.T) {
 	}
 }
 
-// countersAtOne returns the names of the counters whose value is 1, separated
-// by spaces.
+// countersWithValueOne returns the names of the counters whose value is 1,
+// separated by spaces.
 func (w *testEnv) countersWithValueOne() string {
 	w.t.Helper()
 	var all strings.Builder

@@ -46,9 +46,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
-// sharedCasesFile holds the cases that the end-to-end tests compare with a real
-// Envoy. Their results here are in testdata/cases.txt, so that a change is
-// noticed without running Envoy.
+// parityCasesFile holds the test cases that the end-to-end tests compare with a
+// real Envoy. This package's results for the cases are in testdata/cases.txt,
+// so that a change is noticed without running Envoy.
 const parityCasesFile = "../../../e2e/parity/extauthz/testdata/cases.yaml"
 
 type jsonObject = map[string]any
@@ -70,9 +70,9 @@ type scriptedService struct {
 	}
 	lastRequest atomic.Value // a string
 	mu          sync.Mutex
-	// firstPeers holds the attributes of the first check request. Later
-	// requests are recorded without their source and destination if those are
-	// the same.
+	// firstRequestAttributes holds the attributes of the first check request.
+	// Later requests are recorded without their source and destination if those
+	// are the same.
 	firstRequestAttributes *servicev3.AttributeContext
 }
 
@@ -153,9 +153,9 @@ func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (ne
 	return nil, syscall.ECONNREFUSED
 }
 
-// TestSharedCases compares the results of the shared cases with
-// testdata/cases.txt. It uses simulated time, because some cases have a timeout
-// of 0.3 s that only a hanging service may exceed.
+// TestSharedCases runs the cases in parityCasesFile and compares the results
+// with testdata/cases.txt. It uses simulated time, because some cases have a
+// timeout of 0.3 s that only a hanging service may exceed.
 func TestSharedCases(t *testing.T) { synctest.Test(t, runParityCases) }
 
 func runParityCases(t *testing.T) {

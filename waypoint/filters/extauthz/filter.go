@@ -143,7 +143,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	return f, err
 }
 
-// perRoute is a compiled ExtAuthzPerRoute.
+// routeSettings is a compiled ExtAuthzPerRoute.
 type routeSettings struct {
 	filter.NoteList
 	disabled          bool
@@ -195,7 +195,7 @@ func newService(
 	return s, notes, err
 }
 
-// statusOr returns status if it is a valid final HTTP status, and fallback
+// validStatusOr returns status if it is a valid final HTTP status, and fallback
 // otherwise.
 func validStatusOr(status, fallback int) int {
 	if status < http.StatusOK || status > 599 {
@@ -224,8 +224,8 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s.%w", field, err)
 }
 
-// counters increments the filter's counters under Envoy's names, both for the
-// connection manager and for the cluster of the request's route.
+// filterCounters increments the filter's counters under Envoy's names, both for
+// the connection manager and for the cluster of the request's route.
 type filterCounters struct {
 	stats                 *metrics.Stats
 	managerPrefix, prefix string

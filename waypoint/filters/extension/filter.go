@@ -36,9 +36,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Retain keeps owner alive for as long as f is, so that a cache of weak
-// pointers can find f through owner. f must have been returned by [New] and
-// must not be in use yet.
+// RetainOwner keeps the object owner alive for as long as the filter f is, so
+// that a cache of weak pointers can find f through that object. f must have
+// been returned by [New] and must not be in use yet.
 func RetainOwner(f filter.HTTP, owner any) { f.(interface{ retainOwner(any) }).retainOwner(owner) }
 
 func (p *baseFilter) retainOwner(owner any) { p.owner = owner }
@@ -76,7 +76,7 @@ type baseFilter struct {
 	filter.Named
 	displayName string
 	log         *slog.Logger
-	owner       any // see Retain
+	owner       any // see RetainOwner
 }
 
 // newRequest returns the request x in the form that an extension sees.
@@ -130,8 +130,8 @@ type hookFilter struct {
 	extend.Hooks
 }
 
-// recoverToReply must be deferred. If a hook has panicked, it ends the request
-// with a 500 and stores the filter's action in a.
+// recoverToReply recovers from a panic in a hook and ends the request with a 500.
+// It stores the filter's action in *a. It must be deferred.
 func (h *hookFilter) recoverToReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
@@ -216,8 +216,8 @@ type exchangeView struct {
 	extensionFilter *baseFilter
 }
 
-// Unwrap returns the proxy's own view of a request. It is intended for built-in
-// extensions.
+// Unwrap returns the [filter.Exchange] behind an extension's request. It is
+// intended for built-in extensions.
 func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchangeView).x }
 
 func (e *exchangeView) Method() string       { return e.head.Method }

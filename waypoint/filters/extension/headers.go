@@ -53,8 +53,9 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	}
 }
 
-// findDuplicates reports whether an earlier header in f has the same name as
-// header i. If not, last reports whether no later header has that name either.
+// findDuplicates looks for other headers in f with the same name as the header
+// at index i. hasEarlier is true if such a header precedes it. Otherwise, the
+// result last is true if no such header follows it either.
 func findDuplicates(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true

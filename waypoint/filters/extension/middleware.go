@@ -206,10 +206,11 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 }
 
 // forwardAndWait lets the request r continue to the remaining filters, and
-// waits for the response. direct is true if the middleware has not wrapped the
-// ResponseWriter. It returns the response for next to write, or passes set to
-// true if next has nothing to write. If it returns neither, the request has
-// ended without a response.
+// waits for the response. The argument direct is true if the middleware has not
+// wrapped the ResponseWriter. The result got is the response for the next
+// handler to write. The result passes is true if the response passes through
+// unchanged, so that there is nothing to write. If neither is set, the request
+// has ended without a response.
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

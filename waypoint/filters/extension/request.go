@@ -92,8 +92,9 @@ func isPlainPathByte(c byte) bool {
 
 func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 
-// hasURLChanged reports whether the middleware has changed the request's path
-// or query in the URL to.
+// hasURLChanged reports whether the given URL has a different path or query
+// than the request originally had, which means that the middleware has changed
+// it.
 func (c *call) hasURLChanged(to *url.URL) bool {
 	return c.originalURL != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL

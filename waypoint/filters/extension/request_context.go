@@ -9,8 +9,9 @@ import (
 )
 
 // requestContext is the context of the request that a middleware sees. It is
-// canceled when the request ends. It is a field of the call and allocates
-// lazily, because most middlewares use only its values.
+// canceled when the request ends. It is stored inside the per-request [call]
+// struct and allocates its channel lazily, because most middlewares use only
+// the context's values.
 type requestContext struct {
 	call *call
 

@@ -42,9 +42,9 @@ func (m *middleware) newUpstreamResponse(h *message.Head, body filter.BodySource
 // a time.
 const copyChunkSize = 32 << 10
 
-// copyResponse writes the response a to w, a ResponseWriter that the middleware
-// has supplied. ctx is the context of the request that was passed to the next
-// handler.
+// copyResponse writes an upstream response to w, a ResponseWriter that the
+// middleware has supplied. ctx is the context of the request that was passed to
+// the next handler.
 func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstreamResponse) {
 	for key, values := range a.header {
 		w.Header()[key] = append(w.Header()[key], values...)
@@ -117,9 +117,9 @@ type responseState struct {
 	// headersSent is true once the response headers have been handed to the
 	// exchange, or the upstream response is being passed through.
 	headersSent bool
-	// wroteEarly is true if the middleware started a response before the
-	// upstream response arrived. Such a response is buffered in localBody and
-	// sent as a local reply.
+	// respondedBeforeUpstream is true if the middleware started a response
+	// before the upstream response arrived. Such a response is buffered in
+	// localBody and sent as a local reply.
 	respondedBeforeUpstream bool
 	localBody               []byte
 	bodyTooLarge            bool   // localBody exceeded its limit
@@ -286,8 +286,8 @@ func (w *responseWriter) Flush() {
 	}
 }
 
-// A writtenBody is the response body that the middleware writes, as a
-// [filter.BodySource]. Reading from it resumes the middleware.
+// A middlewareResponseBody is the response body that the middleware writes, as
+// a [filter.BodySource]. Reading from it resumes the middleware.
 type middlewareResponseBody struct {
 	call    *call
 	unread  []byte // the rest of the last chunk

@@ -34,8 +34,10 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	return trace.ContextWithSpan(ctx, proxySpan{trace.SpanFromContext(parent)})
 }
 
-// proxySpan is a non-recording span. Libraries such as otelhttp create children
-// with the parent's provider, which would otherwise discard them.
+// proxySpan is a non-recording span that represents the waypoint's span and
+// returns the global tracer provider. Libraries such as otelhttp create child
+// spans with the parent's provider, and the provider of a plain non-recording
+// span would discard them.
 type proxySpan struct{ trace.Span }
 
 func (proxySpan) TracerProvider() trace.TracerProvider { return otel.GetTracerProvider() }
@@ -50,8 +52,8 @@ func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
 	return nil
 }
 
-// guardedCollector turns the panics of a collector into errors. This is needed
-// because the registry calls collectors on separate goroutines.
+// panicSafeCollector turns the panics of a collector into errors. This is
+// needed because the registry calls collectors on separate goroutines.
 type panicSafeCollector struct{ prometheus.Collector }
 
 func (g panicSafeCollector) Describe(out chan<- *prometheus.Desc) {

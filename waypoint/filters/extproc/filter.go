@@ -9,12 +9,12 @@
 // unless failure_mode_allow is set.
 //
 //	filter.go         configuration and filter entry points
-//	mode.go           processing modes
+//	processing_mode.go           processing modes
 //	session.go        the stream to the processor, and timeouts
-//	process.go        processing of one message, from headers to trailers
+//	process_message.go        processing of one message, from headers to trailers
 //	streamed_body.go  streamed bodies
 //	mutation.go       header and body mutations, and attributes
-//	observe.go        observability_mode
+//	observability_mode.go        observability_mode
 //	http.go           processors that are called over HTTP
 //
 // The filter is configured by
@@ -209,13 +209,13 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 	return nil
 }
 
-// perRoute is a compiled ExtProcPerRoute.
+// routeConfig is a compiled ExtProcPerRoute.
 type routeConfig struct {
 	overrides       *extprocv3.ExtProcOverrides
 	disabled        bool
 	initialMetadata []string
-	// compiled holds the overrides that need compiling: the mode, the service
-	// and the attributes.
+	// compiledOverrides holds the overrides that need compiling: the mode, the
+	// service and the attributes.
 	compiledOverrides settings
 }
 

@@ -146,9 +146,9 @@ func compileAttributes(env *cel.Env, lists ...[]string) (both [2]attributeSet, n
 	return both, notes, nil
 }
 
-// evaluate returns the values of the attributes for the record r. response
-// holds the response headers, which are not in the record yet. It is nil if
-// there is no response.
+// evaluate returns the values of the attributes for the telemetry record r. The
+// argument response holds the response headers, which are not in the record
+// yet. It is nil if there is no response.
 func (a attributeSet) evaluate(r *telemetry.Record, response *message.Head) map[string]*structpb.Struct {
 	if len(a) == 0 {
 		return nil

@@ -14,9 +14,9 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// maxObserveQueue is the number of messages that may be queued for a processor
-// in observability_mode. A slower processor misses the remaining messages,
-// because the request never waits for it.
+// maxObserverQueueLen is the number of messages that may be queued for a
+// processor in observability_mode. A slower processor misses the remaining
+// messages, because the request never waits for it.
 const maxObserverQueueLen = 64
 
 // observe sends a message to a processor in observability_mode, and lets the
@@ -41,14 +41,15 @@ func (c *session) observe(s direction, h *message.Head) filter.Action {
 	return filter.Continue
 }
 
-// An observedMessage is a message that is queued for an observing processor. It
-// can outlive its request, so it holds size bytes of the budget itself.
+// An observedMessage is a message that is queued for a processor in
+// observability_mode. It can outlive its request, so it reserves its own size
+// from the memory budget.
 type observedMessage struct {
 	request *procRequest
 	size    int64
 }
 
-// sendObserved sends the queued messages until the request has ended.
+// sendObservedMessages sends the queued messages until the request has ended.
 func (c *session) sendObservedMessages() {
 	var err error
 	for o := range c.observeQueue {
@@ -73,8 +74,8 @@ func (c *session) knownObserverError() error {
 	return c.err
 }
 
-// enqueueObserved queues q for the observing processor. If the queue is full or
-// memory is short, it drops q and all later messages of the request.
+// enqueueObservedMessage queues q for the observing processor. If the queue is
+// full or memory is short, it drops q and all later messages of the request.
 func (c *session) enqueueObservedMessage(q *procRequest) {
 	if c.observerLagging.Load() {
 		return

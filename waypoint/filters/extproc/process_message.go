@@ -83,9 +83,9 @@ func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 	return filter.Continue
 }
 
-// captureContext saves the metadata and the attributes that are sent with the
-// message in direction s. They are captured in advance because body goroutines
-// cannot access the exchange.
+// captureMetadataAndAttributes saves the metadata and the attributes that are
+// sent with the message in direction s. They are captured in advance because
+// body goroutines cannot access the exchange.
 func (c *session) captureMetadataAndAttributes(s direction) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardNamespaces, func(name string) *structpb.Struct {
 		if m := c.x.Metadata.Struct(name); m != nil {
@@ -208,10 +208,11 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 	return true
 }
 
-// applyHeadersResponse applies the processor's response a to the headers h.
-// early is the body if it is already being streamed. replaced is true if the
-// processor replaced the whole message, in which case it is sent no further
-// parts of it.
+// applyHeadersResponse applies the processor's response to the headers h. The
+// argument early is the message's body if that is already being streamed to the
+// processor. The result replaced is true if the processor replaced the whole
+// message, in which case no further parts of the message are sent to the
+// processor.
 func (c *session) applyHeadersResponse(
 	s direction, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
@@ -263,8 +264,8 @@ func (c *session) applyHeadersResponse(
 	return true, nil
 }
 
-// applyMetadata stores the dynamic metadata in a, for the namespaces that the
-// processor may write.
+// applyMetadata stores the dynamic metadata from the processor's response, for
+// the namespaces that the processor may write.
 func (c *session) applyMetadata(a *procResponse) {
 	for _, name := range c.receiveNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
@@ -321,9 +322,9 @@ func (c *session) processBufferedBody(s direction, h *message.Head) filter.Actio
 	return c.actionForError(err, false)
 }
 
-// applyBodyResponse applies the processor's response a to a buffered body. was
-// is the number of bytes that were sent to the processor. If partial is true,
-// they may be only a prefix of the body.
+// applyBodyResponse applies the processor's response to a buffered body.
+// sentBytes is the number of bytes that were sent to the processor. If partial
+// is true, they may be only a prefix of the body.
 func (c *session) applyBodyResponse(s direction, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {

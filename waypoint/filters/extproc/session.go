@@ -297,7 +297,7 @@ func queuedSize(a *procResponse) int {
 	return proto.Size(a) + overhead
 }
 
-// enqueueResponse queues the processor's response a for the goroutine that
+// enqueueResponse queues a response from the processor for the goroutine that
 // waits for it. It blocks while the queue is over its size limit.
 func (c *session) enqueueResponse(a *procResponse) {
 	c.mu.Lock()
@@ -388,8 +388,8 @@ func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter,
 	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
-// startWait starts the timeout for a response and returns its waiter. The
-// caller must call await.
+// startWait starts the timeout for a response from the processor and returns
+// its waiter. The caller must call awaitResponse.
 func (c *session) startWait(s direction, limit time.Duration, sending bool) *responseWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -417,8 +417,8 @@ func (c *session) endWait(s direction, w *responseWaiter) {
 	c.waiters[s] = nil
 }
 
-// await waits for the response that w is waiting for and returns it. After an
-// error, the session cannot be used further.
+// awaitResponse blocks until the processor's response for the waiter w arrives,
+// and returns the response. After an error, the session cannot be used further.
 func (c *session) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

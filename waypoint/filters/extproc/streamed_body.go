@@ -78,9 +78,9 @@ func (f *streamedBody) start() {
 	go f.sendLoop()
 }
 
-// bypass stops sending the body to the processor, and lets the rest pass
-// unchanged. It reports whether a part of the body is lost because only the
-// processor has it.
+// bypassProcessor stops sending the body to the processor, and lets the rest
+// pass unchanged. It reports whether a part of the body is lost because only
+// the processor has it.
 func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()

@@ -67,7 +67,7 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 	return filter.WithPerRoute(out, compile)
 }
 
-// settings is a compiled HTTPFault message.
+// faultSettings is a compiled HTTPFault message.
 type faultSettings struct {
 	filter.NoteList
 	delay *delayFault // nil if no delay is configured

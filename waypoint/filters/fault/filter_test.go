@@ -13,7 +13,7 @@ import (
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
-// A fixture sends requests through a fault filter with a per-route
+// A faultFixture sends requests through a fault filter with a per-route
 // configuration. The filter's random number generator returns the entries of
 // randomValues in order.
 type faultFixture struct {

@@ -63,8 +63,8 @@ func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldP
 	return path, nil
 }
 
-// A binding is a value from the request's path or query for a field of the gRPC
-// request message.
+// A fieldBinding is a value from the request's path or query for a field of the
+// gRPC request message.
 type fieldBinding struct {
 	field    fieldPath
 	value    string
@@ -108,7 +108,7 @@ func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (al
 	return all, nil
 }
 
-// keptEscapes returns the characters that stay percent-encoded in a path
+// charsKeptEscaped returns the characters that stay percent-encoded in a path
 // variable that spans several segments.
 func charsKeptEscaped(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) string {
 	switch spec {
@@ -120,8 +120,9 @@ func charsKeptEscaped(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) stri
 	return ":/?#[]@!$&'()*+,;=" // reserved in RFC 6570
 }
 
-// unescape decodes the percent-encoding in text, except for the characters in
-// keep. A percent sign that does not start a valid escape is left unchanged.
+// unescape decodes the percent-encoding in text, except for the characters
+// listed in the string keep. A percent sign that does not start a valid escape
+// is left unchanged.
 func unescape(text, keep string) string {
 	var out []byte
 	for i := 0; i < len(text); i++ {

@@ -7,15 +7,15 @@
 // that are not gRPC pass unchanged.
 //
 //	filter.go           configuration and filter entry points
-//	rules.go            HTTP rules and request matching
-//	template.go         path templates
+//	http_rules.go            HTTP rules and request matching
+//	path_template.go         path templates
 //	request.go          request conversion
-//	bind.go             fields that the path and the query set
+//	field_binding.go             fields that the path and the query set
 //	json.go             conversion between JSON and messages
-//	encode.go           large JSON values, converted in parts
-//	encode_fast.go      a fast path for the items of large lists
-//	decode.go           large messages, converted in parts
-//	split.go            iterators over JSON and protobuf fields
+//	json_to_proto.go           large JSON values, converted in parts
+//	json_to_proto_fastpath.go      a fast path for the items of large lists
+//	proto_to_json.go           large messages, converted in parts
+//	message_splitting.go            iterators over JSON and protobuf fields
 //	request_stream.go   client streaming
 //	response.go         response conversion
 //	response_stream.go  server streaming

@@ -20,11 +20,11 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// maxDepth limits the nesting of messages in a client's request.
+// maxMessageDepth limits the nesting of messages in a client's request.
 const maxMessageDepth = 100
 
-// defaultPartSize is the size in bytes above which a message is converted in
-// parts. It keeps the memory for one conversion small, because data that is
+// defaultSplitThreshold is the size in bytes above which a message is converted
+// in parts. It keeps the memory for one conversion small, because data that is
 // decoded into maps and dynamic messages can use a hundred times its size.
 const defaultSplitThreshold = 2 << 10
 
@@ -81,8 +81,9 @@ func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 		[]byte(`\u003e`)), err
 }
 
-// parseJSON parses the JSON in text into the field of m at the path into, or
-// into m itself if the path is empty.
+// parseJSON parses the JSON in text and stores the result in the message m. The
+// argument into is the path of the field to fill; if it is empty, m itself is
+// filled.
 func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	if !utf8.Valid(text) {
 		return errors.New("the body is not UTF-8")

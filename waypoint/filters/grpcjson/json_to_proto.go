@@ -22,9 +22,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An encoder converts a large JSON value to protobuf. It splits the value into
-// small parts, converts each with [codec.parseJSON], and concatenates the
-// results, which protobuf defines as merging them.
+// A jsonToProtoConverter converts a large JSON value to protobuf. It splits the
+// value into small parts, converts each with [codec.parseJSON], and
+// concatenates the results, which protobuf defines as merging them.
 type jsonToProtoConverter struct {
 	codec
 	memory        *filter.Reservation
@@ -35,9 +35,9 @@ type jsonToProtoConverter struct {
 
 var errTooDeep = errors.New("message is nested too deeply")
 
-// encodeLarge converts a large JSON request body to protobuf, in parts. If bind
-// is true, the fields that the path or the query also sets are stored in m. All
-// other fields are returned in encoded form.
+// encodeLargeBody converts a large JSON request body to protobuf, in parts. If
+// bind is true, the fields that the path or the query also sets are stored in
+// m. All other fields are returned in encoded form.
 func (c *transcodedCall) encodeLargeBody(
 	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
 ) ([]byte, error) {
@@ -107,8 +107,8 @@ func (e *jsonToProtoConverter) encodeAtPath(d protoreflect.MessageDescriptor, p 
 	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
 }
 
-// convert encodes text as a message of type d in one step. It temporarily
-// reserves cost bytes of memory.
+// convertMessage encodes text as a message of type d in one step. It
+// temporarily reserves cost bytes of memory.
 func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withReservedMemory(e.memory, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)

@@ -110,8 +110,9 @@ const (
 	structureCostPerByte = 100
 )
 
-// withMemory reserves cost more bytes, calls f and releases them again. It
-// returns [filter.ErrNoMemory] if the bytes are not available.
+// withReservedMemory grows the memory reservation by cost bytes, calls f, and
+// then releases those bytes. It returns [filter.ErrNoMemory] if the bytes are
+// not available.
 func withReservedMemory(memory *filter.Reservation, cost int, f func() error) error {
 	if !memory.Grow(cost) {
 		return filter.ErrNoMemory

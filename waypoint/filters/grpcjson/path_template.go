@@ -22,8 +22,8 @@ type pathTemplate struct {
 	verb               string
 }
 
-// A pathVariable binds the template segments in the range [from, to) to a field
-// of the request message.
+// A pathVariable binds the template segments in the range [startSegment,
+// endSegment) to a field of the request message.
 type pathVariable struct {
 	field                    string
 	startSegment, endSegment int

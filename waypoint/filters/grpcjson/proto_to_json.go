@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A decoder converts a large protobuf message to JSON. It uses package
-// protojson to print a few occurrences of one field at a time, and joins the
-// results.
+// A protoToJSONConverter converts a large protobuf message to JSON. It uses
+// package protojson to print a few occurrences of one field at a time, and
+// joins the results.
 type protoToJSONConverter struct {
 	codec
 	memory        *filter.Reservation
@@ -26,8 +26,8 @@ type protoToJSONConverter struct {
 
 var errMalformed = errors.New("invalid protobuf encoding")
 
-// decodeLarge converts the large encoded response message wire to JSON, in
-// parts.
+// decodeLargeMessage converts a large protobuf response message to JSON, one
+// part at a time. The argument wire holds the encoded message.
 func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservation) (text []byte, err error) {
 	p := &protoToJSONConverter{codec: c.codec, memory: memory}
 	// A part lacks the required fields of the others.
@@ -75,7 +75,7 @@ func (p *protoToJSONConverter) writeSeparator() {
 	}
 }
 
-// mergedContent returns the content of the singular message field with the
+// mergedFieldContent returns the content of the singular message field with the
 // given number in wire. If the field occurs several times, the contents are
 // concatenated.
 func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.Number) (content []byte, _ error) {
@@ -94,8 +94,9 @@ func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.
 	return content, nil
 }
 
-// convert converts the encoded message wire of type d to JSON in one step. It
-// temporarily reserves costPerByte bytes of memory for each byte of input.
+// convertMessage converts wire, an encoded protobuf message of type d, to JSON
+// in one step. It temporarily reserves costPerByte bytes of memory for each
+// byte of input.
 func (p *protoToJSONConverter) convertMessage(
 	d protoreflect.MessageDescriptor, wire []byte, costPerByte int,
 ) (text []byte, _ error) {
@@ -109,8 +110,9 @@ func (p *protoToJSONConverter) convertMessage(
 	return text, err
 }
 
-// convertField returns the JSON value of f, given some of its occurrences in
-// wire. It returns nil if the field is omitted from JSON.
+// convertField returns the JSON value of the field f. The argument wire holds
+// some of the field's occurrences in protobuf encoding. It returns nil if the
+// field is omitted from JSON.
 func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureCostPerByte
 	if f.Message() == nil && len(wire) > 2*p.partSize {
@@ -138,7 +140,7 @@ func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
 	return f.JSONName()
 }
 
-// writeMessage writes the encoded message wire of type d as JSON.
+// writeMessage writes wire, an encoded protobuf message of type d, as JSON.
 func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
 	if p.depth++; p.depth > 3*maxMessageDepth {
 		return errTooDeep
@@ -296,8 +298,8 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 	return p.emit(brackets[1:])
 }
 
-// packedPrefixLen returns the length of a prefix of packed that is about size
-// bytes long and ends between two numbers.
+// packedPrefixLen returns the length of a prefix of a packed repeated field's
+// data. The prefix is about size bytes long and ends between two numbers.
 func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
 	const widest = 8
 	n := min((size/widest+1)*widest, len(packed))

@@ -52,9 +52,9 @@ func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memory)
 }
 
-// scan returns the gRPC frames for the array elements that end in p. It only
-// finds the element boundaries. An element's JSON is validated when it is
-// converted.
+// scanArrayElements returns the gRPC frames for the array elements that end in
+// p. It only finds the element boundaries. An element's JSON is validated when
+// it is converted.
 func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {

@@ -94,8 +94,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// Finish writes the final message counts to the request's record and recycles
-// the call's state.
+// Finish writes the final message counts to the request's telemetry record and
+// recycles the call's state.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	c, ok := x.Local(f).(*callState)
 	if !ok {

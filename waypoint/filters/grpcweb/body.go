@@ -104,7 +104,7 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 			e.remainingMessageBytes = binary.BigEndian.Uint32(e.frameHeader[1:])
 		} else {
 			part = p[:min(len(p), int(e.remainingMessageBytes))]
-			e.remainingMessageBytes -= uint32(len(part)) // at most e.remaining
+			e.remainingMessageBytes -= uint32(len(part)) // at most e.remainingMessageBytes
 		}
 		p = p[len(part):]
 		e.unencodedBytes = append(e.unencodedBytes, part...)

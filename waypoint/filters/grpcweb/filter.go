@@ -87,7 +87,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // that are copied to grpc-message. Envoy uses the same limit.
 const maxErrorMessageLen = 16 << 10
 
-// Response converts the response to a gRPC-Web request into gRPC-Web format.
+// Response converts a gRPC response to gRPC-Web format if the client sent a
+// gRPC-Web request.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	a, ok := x.Local(f).(*responseFormat)
 	if !ok {

@@ -65,7 +65,7 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// mutations holds the header mutations of the filter or of one level of the
+// mutationLists holds the header mutations of the filter or of one level of the
 // route configuration.
 type mutationLists struct{ request, response []mutation }
 
@@ -150,8 +150,8 @@ func checkMutable(name string) error {
 	return nil
 }
 
-// applyMutations applies steps to the headers h in order. Format strings read
-// their values from r.
+// applyMutations applies the given mutations to the headers h in order. Format
+// strings read their values from the telemetry record r.
 func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]

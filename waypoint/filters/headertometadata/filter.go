@@ -41,8 +41,8 @@ import (
 // chain.
 const defaultNamespace = "envoy.filters.http.header_to_metadata"
 
-// maxValueLen is the length, in bytes, from which a value is no longer written
-// to the metadata. Envoy uses the same limit.
+// maxValueLen is the length limit, in bytes, for metadata values. A value of
+// this length or longer is not written. Envoy uses the same limit.
 const maxValueLen = 8 << 10
 
 // HTTP returns the filter's compiler.

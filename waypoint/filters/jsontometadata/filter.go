@@ -234,8 +234,9 @@ func isScalar(v *structpb.Value) bool {
 	return false
 }
 
-// add queues the write that e specifies. The value is e's fixed value if it has
-// one, and otherwise found, converted to e's type. e may be nil.
+// add queues the metadata write that the entry e specifies. If e has a fixed
+// value, that value is written. Otherwise the argument found is converted to
+// e's type and written. e may be nil.
 func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
 	if e == nil {
 		return

@@ -14,7 +14,7 @@
 // The filter is configured by
 // envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication, and by
 // PerRouteConfig on routes. Keys are inline or are fetched through a configured
-// cluster (see remote.go).
+// cluster (see jwks_fetcher.go).
 //
 // Verified tokens are kept in a size-limited, process-wide cache (see
 // cache.go), regardless of jwt_cache_config. The time claims of a cached token
@@ -91,9 +91,10 @@ type httpFilter struct {
 	requirementsByName        map[string]*requirement // requirement_map
 	requirementNames          string                  // sorted and comma-separated, for errors
 	requirementsByFilterState map[string]*requirement // filter_state_rules
-	filterStateKey            string                  // selects an entry of requirementsByState
-	bypassPreflight           bool
-	stripFailureResponse      bool // strip_failure_response
+	// Selects an entry of requirementsByFilterState.
+	filterStateKey       string
+	bypassPreflight      bool
+	stripFailureResponse bool // strip_failure_response
 }
 
 // A requirementRule is a compiled RequirementRule.
@@ -189,7 +190,7 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 	return nil
 }
 
-// A requestCheck holds the state of the JWT verification of one request.
+// A requestVerification holds the state of the JWT verification of one request.
 type requestVerification struct {
 	exchange      *filter.Exchange
 	filter        *httpFilter
@@ -281,8 +282,8 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 	return nil, nil
 }
 
-// removeOutputHeaders removes the request headers that only tokens may set,
-// even if the route requires no token. If any were present, it clears the
+// removeTokenDerivedHeaders removes the request headers that only tokens may
+// set, even if the route requires no token. If any were present, it clears the
 // route, which may have been selected by a forged claim header.
 func (f *httpFilter) removeTokenDerivedHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields

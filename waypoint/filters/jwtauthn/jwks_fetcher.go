@@ -121,8 +121,8 @@ func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCo
 
 var errNoKeys = errors.New("JWKS is not available")
 
-// newerKeys returns a key set that is newer than stale, which lacks the key for
-// a token. It fetches the keys again if they are at least unknownKeyRefetchAge
+// refetchKeys returns a newer key set when the set stale lacks the key for a
+// token. It fetches the keys again if they are at least unknownKeyRefetchAge
 // old. It returns nil if there is no newer set.
 func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,

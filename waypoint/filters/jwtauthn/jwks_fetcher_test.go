@@ -84,7 +84,8 @@ func remoteProviderJSON(fields string) string {
 	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
 }
 
-// soleFetcher returns the JWKS fetcher of the filter's only provider.
+// onlyProviderJWKSFetcher returns the JWKS fetcher of the filter's only
+// provider.
 func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher { return f.(*httpFilter).soleProvider.fetcher }
 
 // TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a

@@ -128,9 +128,10 @@ type verifiedToken struct {
 	size            int // approximate memory use in bytes
 }
 
-// verifyToken verifies the token f from the request of c, using the token cache
-// if possible. If wanted is non-nil, it replaces the provider's audiences. The
-// returned token is nil unless the status is statusValid.
+// verifyToken verifies the extracted token f for the request that c describes,
+// using the token cache if possible. If audiences is non-nil, it replaces the
+// provider's audiences. The returned token is nil unless the status is
+// statusValid.
 func (p *provider) verifyToken(
 	c *requestVerification, f *extractedToken, audiences audienceList,
 ) (*verifiedToken, verifyStatus) {
@@ -181,7 +182,7 @@ func (p *provider) verifyToken(
 
 // validateClaims checks the issuer, times, audience and subject in t against
 // the provider's settings. It runs on every use of a token, even a cached one.
-// If wanted is non-nil, it replaces the provider's audiences.
+// If audiences is non-nil, it replaces the provider's audiences.
 func (p *provider) validateClaims(
 	c *requestVerification, f *extractedToken, t *registeredClaims, audiences audienceList,
 ) verifyStatus {
@@ -225,8 +226,8 @@ func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
 	return set, c.recordFetchResult(err)
 }
 
-// newerKeys returns a key set that is newer than set, fetching one if that is
-// allowed. If there is none, it returns statusUnknownKey.
+// refetchKeys returns a key set that is newer than the given one, fetching it
+// if that is allowed. If there is none, it returns statusUnknownKey.
 func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, verifyStatus) {
 	newer, err := p.fetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
@@ -245,8 +246,9 @@ func (c *requestVerification) recordFetchResult(err error) verifyStatus {
 	return statusFetchFailed
 }
 
-// newVerifiedToken computes the headers and metadata for the token t, which set
-// has verified, and estimates their size for the cache.
+// newVerifiedToken computes the headers and metadata for the token t, and
+// estimates their size for the cache. The argument set holds the keys that
+// verified the token.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, raw: t.raw, verifiedBy: set}
 	a.headers, a.invalidHeader = p.claimOutput.buildHeaders(t)
@@ -265,7 +267,7 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 	return a
 }
 
-// applyToRequest adds the headers and metadata of the verified token a to the
+// applyToRequest adds the headers and metadata of a verified token to the
 // request. Unless the provider forwards tokens, it also removes the token from
 // its location f.
 func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {
@@ -288,8 +290,8 @@ func (p *provider) applyToRequest(c *requestVerification, f *extractedToken, a *
 	}
 }
 
-// removeOutputHeaders removes from h the headers that only this provider's
-// tokens may set.
+// removeTokenDerivedHeaders removes from h the headers that only this
+// provider's tokens may set.
 func (p *provider) removeTokenDerivedHeaders(h *message.Head) {
 	for _, name := range p.claimOutput.headerNames {
 		h.Fields.DelName(name)

@@ -15,7 +15,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// wantCounters checks that the filter's nonzero counters in stats equal want.
+// checkCounters fails the test unless the filter's nonzero counters in stats
+// match the string want.
 func checkCounters(t *testing.T, stats *metrics.Stats, want string) {
 	t.Helper()
 	var all []string
@@ -40,8 +41,9 @@ func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 		`}` + fields + `}`
 }
 
-// filterRequiring returns a filter with the given providers that applies the
-// requirement requires to all requests.
+// filterRequiring returns a filter that applies one JWT requirement to all
+// requests. The arguments providers and requires hold the JSON of the providers
+// and of the requirement.
 func (w *testEnv) filterRequiring(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},

@@ -16,8 +16,8 @@ const minFillInterval = 50 * time.Millisecond
 // A bucketConfig is a compiled TokenBucket message.
 type bucketConfig struct {
 	maxTokens float64
-	// rate is the number of tokens added per nanosecond. Tokens are added
-	// continuously, not at the end of each fill_interval.
+	// tokensPerNanosecond is the number of tokens added per nanosecond. Tokens
+	// are added continuously, not at the end of each fill_interval.
 	tokensPerNanosecond float64
 }
 

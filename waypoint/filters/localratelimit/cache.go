@@ -33,8 +33,8 @@ type limiterSet struct {
 	sweepThreshold int // size that triggers the next sweep
 
 	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
-	// connBytesLimit is the value of connBytes above which limiters are
-	// evicted. Zero means maxConnBytes.
+	// evictionThresholdBytes is the value of connLimiterBytes above which
+	// limiters are evicted. Zero means maxConnLimiterBytes.
 	evictionThresholdBytes atomic.Int64
 }
 
@@ -53,10 +53,10 @@ const (
 	// the limiter is removed. The delay is needed because a request that has
 	// just looked the limiter up may still take a token.
 	idleTimeout = time.Minute
-	// maxConnBytes limits the memory used by the per-connection limiters of a
-	// set. Above this limit, some limiters are evicted and later start with
-	// full buckets. It is enough for 30,000 connections with one bucket each,
-	// or for 1,000 connections with 150 buckets each.
+	// maxConnLimiterBytes limits the memory used by the per-connection limiters
+	// of a set. Above this limit, some limiters are evicted and later start
+	// with full buckets. It is enough for 30,000 connections with one bucket
+	// each, or for 1,000 connections with 150 buckets each.
 	maxConnLimiterBytes = 16 << 20
 )
 
@@ -85,8 +85,8 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 }
 
 // sweep removes the idle limiters. If the remaining limiters use too much
-// memory, it also evicts some per-connection limiters, but not the limiter for
-// keep. The caller must hold p.mu.
+// memory, it also evicts some per-connection limiters, except the one whose key
+// is the argument keep. The caller must hold p.mu.
 func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 	drop := func(w limiterKey, l *limiter) {
 		delete(p.byKey, w)
@@ -108,8 +108,8 @@ func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 		}
 	}
 	p.sweepThreshold = 2 * len(p.byKey)
-	// A single connection can exceed maxConnBytes. Raising the limit avoids a
-	// sweep on each of its requests.
+	// A single connection can exceed maxConnLimiterBytes. Raising the limit
+	// avoids a sweep on each of its requests.
 	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))
 }
 

@@ -33,8 +33,8 @@ func requestFromConn(conn uint64, headers ...string) func() *filter.Exchange {
 
 // TestPerConnectionMemoryIsBounded verifies that a connection uses memory only
 // for the limits that its requests match, and that the total stays below
-// maxConnBytes. Eviction must not reset the limiter of the current request's
-// connection.
+// maxConnLimiterBytes. Eviction must not reset the limiter of the current
+// request's connection.
 func TestPerConnectionMemoryIsBounded(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(perConnectionConfig(1000))

@@ -23,15 +23,15 @@ import (
 
 const (
 	filterName = "envoy.filters.http.local_ratelimit"
-	// alwaysEnforced sets filter_enabled and filter_enforced to 100%.
+	// alwaysEnforcedJSON sets filter_enabled and filter_enforced to 100%.
 	alwaysEnforcedJSON = `"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":100}}`
 	// twoTokenBucket configures a bucket of two tokens that gains one token
 	// every 30 seconds.
 	twoTokenBucket = `"token_bucket":{"max_tokens":2,"tokens_per_fill":2,"fill_interval":"60s"}`
 )
 
-// A fixture compiles filters that use a manually advanced clock and scripted
-// random numbers.
+// A rateLimitFixture compiles filters that use a manually advanced clock and
+// scripted random numbers.
 type rateLimitFixture struct {
 	t            testing.TB
 	compiler     filter.Compiler[filter.HTTP]

@@ -63,8 +63,8 @@ func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) er
 	return nil
 }
 
-// appendKey appends to b an unambiguous encoding of entries, for use as a map
-// key.
+// appendDescriptorKey appends to b an unambiguous encoding of entries, for use
+// as a map key.
 func appendDescriptorKey(b []byte, entries []route.DescriptorEntry) []byte {
 	for _, e := range entries {
 		b = append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...)
@@ -214,7 +214,7 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	return true
 }
 
-// A decision is the result of checking a request against a limiter.
+// A limitDecision is the result of checking a request against a limiter.
 type limitDecision struct {
 	limited       bool
 	shadowLimited bool // only a shadow-mode limit was exceeded
@@ -232,10 +232,10 @@ type bucketMatch struct {
 	headerMode route.LimitHeaderMode
 }
 
-// take charges a request with the given descriptors. It takes tokens from each
-// matching descriptor's bucket, in order of increasing fill rate, and then from
-// the default bucket. The first empty bucket limits the request. As in Envoy,
-// the tokens taken before that are not returned.
+// takeTokens charges a request with the given descriptors. It takes tokens from
+// each matching descriptor's bucket, in order of increasing fill rate, and then
+// from the default bucket. The first empty bucket limits the request. As in
+// Envoy, the tokens taken before that are not returned.
 func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) limitDecision {
 	var matches []bucketMatch
 	for i := range descriptors {
@@ -265,8 +265,10 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	return l.takeDefaultToken(passed, now)
 }
 
-// takeDefault takes a token from the default bucket. If a token is available,
-// it returns passed, with the default bucket filled in if passed has no bucket.
+// takeDefaultToken takes a token from the default bucket. The argument passed
+// is the decision so far. If a token is available, takeDefaultToken returns
+// that decision, with the default bucket filled in if the decision has no
+// bucket.
 func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limitDecision {
 	if l.defaultBucket == nil {
 		return passed

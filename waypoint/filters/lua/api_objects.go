@@ -85,8 +85,8 @@ func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), scriptCallSize).Value())
 }
 
-// runningCall returns the call that t is running. Lua API objects exist only
-// within calls.
+// runningCall returns the script call that the Lua thread t is running. Lua API
+// objects exist only within script calls.
 func runningCall(t *vm.Thread) *scriptCall { return t.Host().(*scriptCall) }
 
 // receiverData returns the data of the Lua object whose method is being called.
@@ -101,9 +101,10 @@ func receiverData[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// callOf returns the call of the receiver, which is the handle or an object
-// that describes its request. It raises an error if that call is not the
-// running one.
+// receiverCall returns the script call that owns the Lua object whose method is
+// being called. The object is the stream handle or describes the handle's
+// request. receiverCall raises an error if that script call is not the running
+// one.
 func receiverCall(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
 
 // objectAccessor returns a Lua method that returns an object of the given class
@@ -115,9 +116,9 @@ func objectAccessor(of objectClass) vm.Native {
 	}
 }
 
-// returnOptional returns text to the script, or no value if ok is false. No
-// value differs from nil. For example, tostring(headers:get("x")) fails for a
-// missing header, as it does in Envoy.
+// returnOptionalString returns text to the script, or no value if ok is false.
+// No value differs from nil. For example, tostring(headers:get("x")) fails for
+// a missing header, as it does in Envoy.
 func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0

@@ -62,7 +62,7 @@ func bufferMethods() vm.Library {
 	}
 }
 
-// ownedBytes returns the size of the buffer if the script has replaced its
+// replacementSize returns the size of the buffer if the script has replaced its
 // contents, and 0 otherwise.
 func (b *bodyBuffer) replacementSize() int {
 	if b.changed {

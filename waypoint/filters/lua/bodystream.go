@@ -87,8 +87,8 @@ func (s *bodyStream) close() {
 	c.clearRequestRefs()
 }
 
-// bodyEnd reports whether the whole body has been read, and returns the
-// trailers if so.
+// trailersIfBodyEnded reports whether the whole body has been read, and returns
+// the trailers if so.
 func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
 	switch {
 	case c.pendingChanges != nil:
@@ -99,8 +99,8 @@ func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool)
 	return nil, !c.x.HasBody()
 }
 
-// await suspends the script until [bodyStream.Data] resumes it with a chunk or
-// the trailers, as selected by kind.
+// awaitBodyPart suspends the script until [bodyStream.Data] resumes it with a
+// chunk or the trailers, as selected by kind.
 func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitKind) int {
 	if !t.IsTask() {
 		abortf("a coroutine cannot wait for body chunks or trailers")

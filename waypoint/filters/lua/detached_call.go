@@ -58,24 +58,25 @@ func (c *scriptCall) detach() {
 	c.x, c.head = clone, head
 }
 
-// A changeKey identifies an entry of the dynamic metadata or of the filter
+// A stateEntryKey identifies an entry of the dynamic metadata or of the filter
 // state.
 type stateEntryKey struct {
 	isFilterState  bool
 	namespace, key string
 }
 
-// pendingChanges holds the metadata and filter state that a detached script has
-// written. The changes are applied to the request when the response arrives and
-// when the request ends.
+// pendingChanges holds the metadata and filter state that a script has written
+// while the body was streaming. The changes are applied to the request when the
+// response arrives and when the request ends.
 type pendingChanges struct {
 	mu      sync.Mutex
 	changes map[stateEntryKey]func(*filter.Exchange)
 }
 
-// setEntry calls apply to set the metadata or filter state entry key, and
-// charges size bytes for its value. If the call is detached, it also queues
-// apply for the original exchange.
+// setStateEntry sets the metadata or filter state entry with the given key by
+// calling the function apply, and charges size bytes for the entry's value. If
+// the script runs on a copy of the exchange (see [scriptCall.detach]), it also
+// queues the function for the original exchange.
 func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
@@ -93,8 +94,9 @@ func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, ap
 	}
 }
 
-// applyPending applies the changes that a detached script has queued to x. It
-// must be called on the request's goroutine.
+// applyPendingChanges updates x with the metadata and filter state that the
+// script has written while the body was streaming. It must be called on the
+// request's goroutine.
 func (f *httpFilter) applyPendingChanges(x *filter.Exchange) {
 	p, ok := x.Local(f).(*pendingChanges)
 	if !ok {

@@ -63,7 +63,7 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// perRoute is the filter's configuration on a route.
+// routeConfig is the filter's configuration on a route.
 type routeConfig struct {
 	disabled      bool
 	scriptName    string // a key of the filter's source_codes

@@ -38,8 +38,8 @@ func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
 
-// gotHelper defines the Lua function got, which reports values in the x-got
-// header.
+// luaReportHelper is the source code of a Lua function named "got", which test
+// scripts call to report values in the x-got header.
 const luaReportHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
 	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 

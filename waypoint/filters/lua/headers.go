@@ -20,8 +20,9 @@ type headerView struct {
 // value, in bytes.
 const headerOverhead = 96
 
-// headersOf returns the call and the headers of the object whose method is
-// being called. It charges the steps for searching the headers.
+// receiverHeaders returns the script call and the headers behind the Lua
+// headers object whose method is being called. It charges execution steps for
+// searching the headers.
 func receiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	f := receiverData[*headerView](t)
 	c := f.call.checkScope(t)
@@ -35,8 +36,8 @@ func receiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	return c, h
 }
 
-// mutableHeadersOf is like headersOf, for methods that modify the headers. It
-// raises an error if the headers have already been forwarded.
+// mutableReceiverHeaders is like receiverHeaders, for methods that modify the
+// headers. It raises an error if the headers have already been forwarded.
 func mutableReceiverHeaders(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	c, h := receiverHeaders(t)
 	if h.Head != nil {
@@ -86,7 +87,8 @@ func headerMethods() vm.Library {
 
 // setHeader implements headers:add and headers:replace. An invalid header fails
 // the request. Envoy accepts such a header and runs the rest of the script, so
-// treating it as an ordinary script error would let a client skip a guard.
+// treating it as an ordinary script error would let a client skip the script's
+// access checks.
 func setHeader(t *vm.Thread, add bool) int {
 	c, h := mutableReceiverHeaders(t)
 	name, value := headerNameArg(t), t.CheckString(3)

@@ -26,8 +26,8 @@ const (
 	maxAsyncCalls = 100
 	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
 	asyncCallSize = 16 << 10
-	// fallbackTimeout applies to an HTTP call that has no timeout and is not
-	// canceled when the client disconnects.
+	// fallbackCallTimeout applies to an HTTP call that has no timeout and is
+	// not canceled when the client disconnects.
 	fallbackCallTimeout = 15 * time.Second
 )
 

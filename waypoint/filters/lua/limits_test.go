@@ -110,7 +110,8 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 }
 
 // TestGuardScansLargeBody verifies that the step limit grows with the body, so
-// that padding a body does not disable a guard.
+// that a client cannot disable a script that inspects bodies by padding its
+// body.
 func TestGuardScansLargeBody(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()

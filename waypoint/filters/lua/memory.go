@@ -15,8 +15,8 @@ type memoryAccount struct {
 	reservedBytes atomic.Int64
 }
 
-// defaultCapacity is the number of bytes that filters may hold if the proxy has
-// no memory limit.
+// defaultMemoryCapacity is the number of bytes that filters may hold if the
+// proxy has no memory limit.
 const defaultMemoryCapacity = 128 << 20
 
 func (a *memoryAccount) capacity() int64 {

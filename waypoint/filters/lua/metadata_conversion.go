@@ -40,12 +40,12 @@ func structToLua(t *vm.Thread, s *structpb.Struct) vm.Value {
 }
 
 const (
-	// maxNesting is the maximum depth of metadata, which is the depth that
-	// protobuf decoders accept. It also stops the conversion of a table that
-	// contains itself.
+	// maxMetadataNesting is the maximum depth of metadata, which is the depth
+	// that protobuf decoders accept. It also stops the conversion of a table
+	// that contains itself.
 	maxMetadataNesting = 100
-	// valueOverhead is the memory that one metadata value uses in addition to
-	// its string contents, in bytes.
+	// valueOverheadBytes is the memory that one metadata value uses in addition
+	// to its string contents, in bytes.
 	valueOverheadBytes = 128
 )
 

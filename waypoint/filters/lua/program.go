@@ -18,14 +18,14 @@ const (
 	// maxSourceBytes is the maximum size of a script. A TrafficExtension allows
 	// 64 KiB, but an EnvoyFilter sets no limit.
 	maxSourceBytes = 1 << 20
-	// maxStates limits the number of Lua states for one script on a machine
+	// maxLuaStates limits the number of Lua states for one script on a machine
 	// with many CPUs, because the states share the memory that the script may
 	// retain.
 	maxLuaStates = 8
-	// baseSteps is the number of interpreter steps that one call of a script
-	// may use, which is a few tenths of a second. stepsPerByte is added for
-	// each byte of a body that the script receives, which is enough to parse or
-	// hash the body in Lua. Waiting costs no steps.
+	// baseStepLimit is the number of interpreter steps that one call of a
+	// script may use, which is a few tenths of a second. stepsPerBodyByte is
+	// added for each byte of a body that the script receives, which is enough
+	// to parse or hash the body in Lua. Waiting costs no steps.
 	baseStepLimit    = 50_000_000
 	stepsPerBodyByte = 300
 )
@@ -41,9 +41,9 @@ type program struct {
 	hasOnRequest, hasOnResponse bool // the script defines these functions
 	changesBodies               bool // the source mentions setBytes
 	notes                       []string
-	stepLimit                   int // baseSteps, except in tests
-	// statBytes is the memory of the script's metrics, limited by maxStatBytes.
-	// It is guarded by scriptStats.mu.
+	stepLimit                   int // baseStepLimit, except in tests
+	// metricBytes is the memory of the script's metrics, limited by
+	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricBytes int
 
 	memory     *memoryAccount

@@ -32,11 +32,11 @@ type scriptCall struct {
 	body           *bodyBuffer   // nil until the script calls body
 	// stream is nil until the script waits for chunks or trailers.
 	stream *bodyStream
-	// pending is set once the headers have been forwarded. From then on, x and
-	// head are copies.
+	// pendingChanges is set once the headers have been forwarded. From then on,
+	// x and head are copies.
 	pendingChanges *pendingChanges
 
-	// keptBytes is the number of bytes that the script has added to the
+	// addedBytes is the number of bytes that the script has added to the
 	// request. entrySizes holds the part of that total for each metadata or
 	// filter state key.
 	addedBytes int
@@ -149,9 +149,9 @@ func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 	return filter.Continue
 }
 
-// clearRefs drops the call's references to the request. This is needed because
-// a script can keep the call alive by storing one of its objects in a global
-// variable.
+// clearRequestRefs drops the call's references to the request. This is needed
+// because a script can keep the call alive by storing one of its objects in a
+// global variable.
 func (c *scriptCall) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
@@ -202,8 +202,9 @@ func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 	return c
 }
 
-// checkUnsent raises a Lua error that names action if the headers have already
-// been forwarded.
+// checkHeadersUnsent raises a Lua error if the headers have already been
+// forwarded. The argument action names the attempted operation in the error
+// message.
 func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
 	if c.pendingChanges != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)

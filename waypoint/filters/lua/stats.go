@@ -22,8 +22,8 @@ const (
 	// maxStatBytes limits the memory of the metrics that one script creates. A
 	// script may derive their names from requests, and they are never removed.
 	maxStatBytes = 1 << 20
-	// statSize is the memory that a metric uses in addition to its name, in
-	// bytes.
+	// statOverheadBytes is the memory that a metric uses in addition to its
+	// name, in bytes.
 	statOverheadBytes = 64
 )
 

@@ -115,8 +115,9 @@ func (r *configReader) field(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// methods returns the methods in the named list field that are among known, in
-// their configured order. It records a note for each unsupported method.
+// supportedMethods returns the peer discovery or propagation methods in the
+// named list field, in their configured order. Only the methods listed in the
+// argument known are returned. It records a note for each other method.
 func (r *configReader) supportedMethods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {

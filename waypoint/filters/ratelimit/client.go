@@ -27,9 +27,9 @@ type limitQuery struct {
 	domain      string
 	descriptors []route.Descriptor
 	cluster     string // the request's upstream cluster
-	// hasOtherPhase is true if some limits were skipped because they apply in
-	// the other phase. The two phases are the start of the request and, with
-	// apply_on_stream_done, its end.
+	// hasOtherPhaseLimits is true if some limits were skipped because they
+	// apply in the other phase. The two phases are the start of the request
+	// and, with apply_on_stream_done, its end.
 	hasOtherPhaseLimits bool
 }
 
@@ -157,9 +157,9 @@ func (f *httpFilter) recordCallResult(err error) {
 	f.Outages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
-// headersToAdd returns the headers to add to the downstream response, given the
-// service's response a, as alternating names and values. They apply whether or
-// not the request is limited.
+// headersToAdd returns the headers that the rate limit service's response adds
+// to the downstream response, as alternating names and values. They apply
+// whether or not the request is limited.
 func (f *httpFilter) headersToAdd(
 	a *servicev3.RateLimitResponse, descriptors []route.Descriptor, overLimit bool,
 ) (list []string) {
@@ -234,7 +234,7 @@ func windowSeconds(l *servicev3.RateLimitResponse_RateLimit) uint64 {
 }
 
 // secondsUntilReset returns the number of seconds until all exceeded limits in
-// a have been reset, or 0 if no limit is exceeded.
+// the service's response have been reset, or 0 if no limit is exceeded.
 func secondsUntilReset(a *servicev3.RateLimitResponse) (longest int64) {
 	for _, s := range a.GetStatuses() {
 		if s.GetCode() == servicev3.RateLimitResponse_OVER_LIMIT {

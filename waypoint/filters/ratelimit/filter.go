@@ -108,7 +108,7 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP
 	return f, err
 }
 
-// A perRoute is a compiled RateLimitPerRoute.
+// A routeConfig is a compiled RateLimitPerRoute.
 type routeConfig struct {
 	filter.NoteList
 	domain               string // if empty, the filter's domain applies

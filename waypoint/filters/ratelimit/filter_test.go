@@ -104,8 +104,8 @@ func (s *fakeService) lastRequest() string {
 	return strings.Join(out, " ")
 }
 
-// A fixture holds a running fakeService and a filter compiler whose clusters
-// include one for that service.
+// A rateLimitFixture holds a running fakeService and a filter compiler whose
+// clusters include one for that service.
 type rateLimitFixture struct {
 	t        *testing.T
 	service  *fakeService

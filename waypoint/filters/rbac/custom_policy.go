@@ -54,7 +54,7 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason strin
 }
 
 // record counts v in the decision metric. Unless v is a dry run, it also stores
-// v and reason in to.
+// v and reason in the given authorization part of a telemetry record.
 func (v *PolicyOutcome) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {

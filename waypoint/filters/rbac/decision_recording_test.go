@@ -162,9 +162,9 @@ func TestShadowRuleReporting(t *testing.T) {
 	}
 }
 
-// TestRecordedPolicyAcrossFilters verifies that the record names the policy
-// that allowed a request that passes several filters. LOG rules do not affect
-// the record.
+// TestRecordedPolicyAcrossFilters verifies that the telemetry record names the
+// policy that allowed a request that passes several filters. LOG rules do not
+// affect the record.
 func TestRecordedPolicyAcrossFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),

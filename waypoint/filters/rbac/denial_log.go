@@ -88,8 +88,8 @@ var denialMessages = [2][2]string{
 }
 
 // logDenial logs that the request or connection q was denied with the outcome
-// v. If reason is empty and set is non-nil, the reason is computed from set,
-// but only if the event log needs a new line.
+// v. If reason is empty and the policy set is non-nil, the reason is computed
+// from the policy set, but only if the event log needs a new line.
 func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
@@ -138,7 +138,7 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	example.SetExample(l)
 }
 
-// Line implements [eventlog.Event].
+// LogLine implements [eventlog.Event].
 func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	add := func(name, value string) {
 		if value != "" {

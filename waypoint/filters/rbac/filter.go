@@ -170,8 +170,8 @@ func (p policySets) Policies() (names []string) {
 	return names
 }
 
-// resultValues holds the metadata values for a denied and for an allowed
-// request, in that order.
+// resultMetadataValues holds the metadata values for a denied and for an
+// allowed request, in that order.
 var resultMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
@@ -249,8 +249,9 @@ func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision)
 }
 
 // recordDecision counts and audits the decision d of the enforced rules of p,
-// and writes its outcome v to record. It adds an explanation for a denial, and
-// also for a matched policy if wanted includes reasons.
+// and writes its outcome v to the authorization part of the telemetry record.
+// It adds an explanation for a denial, and also for a matched policy if the
+// argument wanted includes reasons.
 func (j *filterBase) recordDecision(
 	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
 	wanted telemetry.Details,

@@ -211,9 +211,10 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 	}
 }
 
-// TestAttributes verifies a rule for each attribute. The rule must match a
-// request modified by change, and must not match one modified by mismatch. A
-// nil function leaves the request unmodified.
+// TestAttributes verifies an RBAC rule for each request attribute. Each case
+// has two functions that modify a request: the rule must match after the
+// function "change", and must not match after the function "mismatch". A nil
+// function leaves the request unmodified.
 func TestAttributes(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {

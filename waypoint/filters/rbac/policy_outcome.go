@@ -38,9 +38,9 @@ type PolicyOutcome struct {
 	counter         *metrics.Counter
 }
 
-// newOutcomeTable returns the outcomes of set, or nil if set is nil. It
-// registers a series in counts for each outcome. The series are released when
-// the table is garbage collected.
+// newOutcomeTable returns the precomputed outcomes of a policy set, or nil if
+// the set is nil. For each outcome, it registers a series in the decision
+// metric counts. The series are released when the table is garbage collected.
 func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *outcomeTable {
 	if set == nil {
 		return nil

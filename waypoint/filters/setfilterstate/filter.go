@@ -101,8 +101,8 @@ var stringFactories = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
-// boolFactory is the factory that parses the value as true or false. Any other
-// value is not set.
+// boolFactoryName is the factory that parses the value as true or false. Any
+// other value is not set.
 const boolFactoryName = "envoy.bool"
 
 // A stateValue is a compiled FilterStateValue.
@@ -164,9 +164,10 @@ const (
 	actionKeep
 )
 
-// eval computes the value from r and returns it with the action to take. Most
-// values equal a string that the request or connection already has, so eval
-// converts the bytes with intern to avoid an allocation.
+// eval computes the filter state value from the telemetry record r and returns
+// it with the action to take. Most values equal a string that the request or
+// connection already has, so eval converts the formatted bytes with the
+// function intern to avoid an allocation.
 func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text string, o stateAction) {
 	buf := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(buf)

@@ -98,8 +98,8 @@ type sessionKey struct {
 	start  time.Time
 }
 
-// A session is the metrics state of an open TCP session. The reports for one
-// session are never concurrent.
+// A tcpSessionMetrics is the metrics state of an open TCP session. The reports
+// for one session are never concurrent.
 type tcpSessionMetrics struct {
 	metrics.Connection
 	lastReport time.Duration // measured from the start of the session

@@ -28,7 +28,7 @@ type streamShard struct {
 	_           [48]byte // keeps locks on separate cache lines
 }
 
-// A stream is the state of one tracked gRPC request. The lock of its shard
+// A grpcStream is the state of one tracked gRPC request. The lock of its shard
 // guards all fields except forwarded.
 type grpcStream struct {
 	tracker    *streamTracker

@@ -29,18 +29,18 @@ const (
 
 // A hostFunction is a function of the Proxy-Wasm ABI that plugins can call.
 type hostFunction struct {
-	// params has one letter for each parameter: i for a 32-bit integer, I for a
-	// 64-bit integer, p and l for the address and the length of bytes in the
-	// plugin's memory, and o for the address at which a result is stored.
+	// paramTypes has one letter for each parameter: i for a 32-bit integer, I
+	// for a 64-bit integer, p and l for the address and the length of bytes in
+	// the plugin's memory, and o for the address at which a result is stored.
 	paramTypes string
 	// call implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
 	call func(in *instance, a []uint64) abiStatus
 }
 
-// validateArgs reports whether every byte range in the arguments a lies within
-// the plugin's memory. It also clears the upper half of each 32-bit argument,
-// which is undefined.
+// validateArgs reports whether every byte range in a host function's arguments
+// lies within the plugin's memory. It also clears the upper half of each 32-bit
+// argument, which is undefined.
 func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
 	for i, kind := range []byte(f.paramTypes) {
 		if kind != 'I' {
@@ -153,9 +153,9 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 	return err
 }
 
-// readBytes returns length bytes of the plugin's memory at address at. The two
-// values must be a validated p and l argument pair. The result is valid until
-// the plugin runs again.
+// readBytes returns a range of the plugin's memory, given its address and
+// length. The range must have been checked by [hostFunction.validateArgs]. The
+// result is valid until the plugin runs again.
 func (in *instance) readBytes(at, length uint64) []byte {
 	b, _ := in.memory.Read(uint32(at), uint32(length)) // validateArgs has checked the range
 	in.chargeHostCopyBytes(len(b))
@@ -180,7 +180,7 @@ func (in *instance) writeUint64(at, v uint64) abiStatus {
 // address of the copy at ptrAddr and its length at lengthAddr.
 func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint64) abiStatus {
 	in.chargeHostCopyBytes(len(b))
-	at, length := uint32(0), uint32(len(b)) // bounded by chargeWork
+	at, length := uint32(0), uint32(len(b)) // bounded by chargeHostCopyBytes
 	if length > 0 {
 		in.allocArgs[0] = uint64(length)
 		if err := in.allocFunc.CallWithStack(in, in.allocArgs[:]); err != nil {
@@ -244,8 +244,8 @@ func callForeignFunction(in *instance, a []uint64) abiStatus {
 	return statusNotFound
 }
 
-// decodePairs decodes a list of name-value pairs in the ABI's serialization. It
-// returns false if b is malformed.
+// decodeHeaderPairs decodes a list of name-value pairs in the ABI's
+// serialization. It returns false if b is malformed.
 func decodeHeaderPairs(b []byte) (list [][2]string, ok bool) {
 	if len(b) == 0 {
 		return nil, true

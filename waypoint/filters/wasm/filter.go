@@ -66,8 +66,8 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 }
 
 // compile returns the filter for the plugin configuration c. It returns a
-// *waitError while the module is being fetched or the plugin is starting, and
-// if either has failed.
+// *pluginNotReadyError while the module is being fetched or the plugin is
+// starting, and if either has failed.
 func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
 	if builtIn, ok := extensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)

@@ -62,8 +62,8 @@ func receiveOpaque(read func(proto.Message) error) ([]byte, error) {
 }
 
 // parseGRPCTarget returns the service and the method of a plugin's gRPC call
-// from the arguments a. The plugin passes the service as a serialized
-// GrpcService or as a cluster name.
+// from the host function's arguments. The plugin passes the service as a
+// serialized GrpcService or as a cluster name.
 func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, _ abiStatus) {
 	service := in.readBytes(a[0], a[1])
 	g := &corev3.GrpcService{}
@@ -115,7 +115,7 @@ func grpcCall(in *instance, a []uint64) abiStatus {
 		})
 }
 
-// grpcEndResult returns the final status of a gRPC call that ended with err.
+// finalGRPCResult returns the final status of a gRPC call that ended with err.
 func finalGRPCResult(ctx context.Context, err error) *callResult {
 	var status *rpc.StatusError
 	switch {

@@ -24,9 +24,9 @@ const (
 	defaultCallTimeout = 15 * time.Second
 )
 
-// minCallBodyLimit is the lower bound of the size limit for the response body
-// of a plugin's HTTP call, in bytes. It applies even if the request's buffer
-// limit is lower.
+// minCallResponseLimit is the lower bound of the size limit for the response
+// body of a plugin's HTTP call, in bytes. It applies even if the request's
+// buffer limit is lower.
 const minCallResponseLimit = 4 << 20
 
 // A callResult is the response or the failure of an HTTP or gRPC call that a
@@ -41,8 +41,8 @@ type callResult struct {
 	statusMessage string
 }
 
-// currentResult returns the call result that is being delivered to the plugin,
-// or the zero value if there is none.
+// currentCallResult returns the call result that is being delivered to the
+// plugin, or the zero value if there is none.
 func (in *instance) currentCallResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
 
 func getCallStatus(in *instance, a []uint64) abiStatus {
@@ -53,10 +53,11 @@ func getCallStatus(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, now.statusMessage, a[1], a[2])
 }
 
-// startCall runs call on a new goroutine, and writes the call's token to the
-// address tokenAt. The call is canceled after limit, unless limit is 0. size
-// bytes are reserved from the budget while it runs. d is non-nil for a gRPC
-// call, which the plugin can cancel.
+// startCall starts a plugin's HTTP or gRPC call by running the function call on
+// a new goroutine. It writes the call's token to the plugin's memory at the
+// address tokenAt. The argument limit is the call's timeout, or 0 for none.
+// While the call runs, size bytes are reserved from the memory budget. d is
+// non-nil for a gRPC call, which the plugin can cancel.
 func (in *instance) startCall(
 	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {

@@ -103,13 +103,13 @@ type instance struct {
 	// overLimit is set before broken if one of the proxy's limits was the
 	// cause.
 	overLimit atomic.Bool
-	// footprint is the memory that the instance needed to start.
+	// startupMemoryBytes is the memory that the instance needed to start.
 	startupMemoryBytes int64
 
 	// The following fields are guarded by mu.
 	callArgs          [8]uint64
 	allocArgs         [1]uint64 // argument and result of alloc
-	hostCopyBytesLeft int       // see maxHostWork
+	hostCopyBytesLeft int       // see maxHostCopyBytes
 	starting          bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
@@ -122,8 +122,9 @@ type instance struct {
 	currentStream *streamContext
 	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
 	callResult    *callResult               // the result being delivered, or nil
-	// config is the configuration that the plugin may read now. configBuffer is
-	// its buffer type: bufferVMConfig or bufferPluginConfig.
+	// config is the configuration that the plugin may read now.
+	// configBufferType is its buffer type: bufferVMConfig or
+	// bufferPluginConfig.
 	config           []byte
 	configBufferType uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
@@ -384,10 +385,11 @@ func (in *instance) unlockIfBroken() bool {
 
 func (in *instance) unlock() { in.mu.unlock() }
 
-// invokeRoot locks the instance and calls the callback e for the root context.
-// No request waits for the result. a, if non-nil, is the call result that the
-// plugin may read during the callback. shouldDeliver, if non-nil, is called
-// with the lock held, and the callback is skipped if it returns false.
+// invokeRootCallback locks the instance and calls the plugin's callback e for
+// the root context. No request waits for the result. If a call result is given,
+// the plugin may read it during the callback. If shouldDeliver is non-nil, it
+// is called with the lock held, and the callback is skipped if it returns
+// false.
 func (in *instance) invokeRootCallback(shouldDeliver func() bool, a *callResult, e pluginCallback, args ...uint64) {
 	if !in.lockIfHealthy() {
 		return

@@ -8,7 +8,7 @@ import (
 
 // A limitError reports that a plugin has exceeded a limit that Envoy does not
 // have. The request fails even with FAIL_OPEN, because a client could otherwise
-// disable a guard by making it work harder.
+// disable a security plugin by making it work harder.
 type limitError string
 
 func (e limitError) Error() string { return string(e) }
@@ -29,40 +29,42 @@ func isOutOfMemory(err error) bool {
 // The CPU time of a callback is counted in slices of [meter.RoundsPerSlice]
 // rounds. A slice takes about half a millisecond.
 const (
-	// maxSlices limits a callback to about one second of CPU time, which covers
-	// a garbage collection in a plugin with a large heap.
+	// maxCPUSlices limits a callback to about one second of CPU time, which
+	// covers a garbage collection in a plugin with a large heap.
 	maxCPUSlices = 2000
-	// bytesPerSlice is the number of body bytes for which a callback gets one
-	// extra slice. The allowance grows with the bodies that the plugin has
-	// seen, because a web application firewall matches hundreds of regular
+	// bodyBytesPerCPUSlice is the number of body bytes for which a callback
+	// gets one extra slice. The allowance grows with the bodies that the plugin
+	// has seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
 	bodyBytesPerCPUSlice = 2
-	// maxBodySlices limits the extra slices for bodies to about a minute.
+	// maxBodyCPUSlices limits the extra slices for bodies to about a minute.
 	maxBodyCPUSlices = 120_000
 )
 
-// maxHostWork limits the bytes that host functions copy for one callback, apart
-// from bodies. The meter sees only the plugin's own code, so a loop of host
-// calls would otherwise run for minutes.
+// maxHostCopyBytes limits the bytes that host functions copy for one callback,
+// apart from bodies. The meter sees only the plugin's own code, so a loop of
+// host calls would otherwise run for minutes.
 const maxHostCopyBytes = 64 << 20
 
-// startupHostWork replaces maxHostWork while a plugin starts.
+// maxStartupHostCopyBytes replaces maxHostCopyBytes while a plugin starts.
 const maxStartupHostCopyBytes = 16 * maxHostCopyBytes
 
-// hostCallCost is the work, in bytes, that is charged for every host call. It
-// lets a callback make about 65,000 host calls.
+// hostCallCostBytes is the fixed number of bytes that every host call counts
+// toward maxHostCopyBytes. It lets a callback make about 65,000 host calls.
 const hostCallCostBytes = 1 << 10
 
-// setCallLimits sets the CPU slices and the host work that the next call into
-// the plugin may use.
+// setCallLimits sets the limits for the next call into the plugin: the number
+// of CPU time slices that it may use, and the number of bytes that host
+// functions may copy for it.
 func (in *instance) setCallLimits(slices, work int) {
 	in.cpuSlicesGlobal.Set(uint64(slices)) // slices is positive
 	in.stackGlobal.Set(0)
 	in.hostCopyBytesLeft = work
 }
 
-// chargeWork counts bytes of work that the host does for the plugin. If the
-// work exceeds the limit, it panics, which wazero turns into a trap.
+// chargeHostCopyBytes counts bytes that a host function copies or generates for
+// the plugin. If the total exceeds the current callback's limit, it panics,
+// which wazero turns into a trap.
 func (in *instance) chargeHostCopyBytes(bytes int) {
 	if in.hostCopyBytesLeft -= bytes; in.hostCopyBytesLeft < 0 {
 		panic(errTooManyHostCalls)

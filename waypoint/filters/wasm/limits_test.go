@@ -81,7 +81,7 @@ func TestLimitsFailClosed(t *testing.T) {
 }
 
 // TestLimitFailsOtherBodies verifies that a client cannot get a body past a
-// FAIL_OPEN guard by making another request exceed a limit.
+// FAIL_OPEN security plugin by making another request exceed a limit.
 func TestLimitFailsOtherBodies(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true

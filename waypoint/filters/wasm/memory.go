@@ -20,8 +20,8 @@ const defaultMemoryLimit = 1 << 30
 // callback.
 const instanceOverhead = 256 << 10
 
-// compileCost estimates the peak memory for compiling a module of the given
-// length, and the memory that the compiled module keeps. The factors were
+// estimateCompileMemory estimates the peak memory for compiling a module of the
+// given length, and the memory that the compiled module keeps. The factors were
 // measured with plugins written in Rust and Go.
 func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained int64) {
 	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
@@ -100,10 +100,10 @@ func (p *memoryPool) canSpare(n int64) bool {
 	return p.usedBytes+n <= p.limit()/3
 }
 
-// withTransient runs f, which needs n bytes until it returns. It waits for
-// other calls of withTransient if there is not enough memory for both. It
-// returns a *memoryError without running f if n bytes would not be free even
-// after those calls.
+// withTransientMemory runs f, which needs n bytes until it returns. It waits
+// for other calls of withTransientMemory if there is not enough memory for
+// both. It returns a *memoryError without running f if n bytes would not be
+// free even after those calls.
 func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
@@ -135,8 +135,8 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 	return nil
 }
 
-// reclaimUnused runs the garbage collector, which releases the plugins and
-// modules that are no longer configured.
+// collectUnusedPlugins runs the garbage collector, which releases the plugins
+// and modules that are no longer configured.
 func collectUnusedPlugins() { runtime.GC() }
 
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's

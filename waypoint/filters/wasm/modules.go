@@ -35,8 +35,8 @@ type module struct {
 	hasCallback [numCallbacks]bool
 	size        meter.ModuleSize
 
-	// unimplemented holds the names of the unimplemented host functions that
-	// the module has called.
+	// calledUnimplemented holds the names of the unimplemented host functions
+	// that the module has called.
 	calledUnimplemented sync.Map
 	unimplementedCount  atomic.Int32
 }
@@ -178,8 +178,8 @@ func (h *host) maxModuleBytes() int64 {
 	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
 }
 
-// addSizeHint adds the settings that determine the size limit to an error about
-// a module that is too large. It returns other errors unchanged.
+// addSizeLimitHint adds the settings that determine the size limit to an error
+// about a module that is too large. It returns other errors unchanged.
 func addSizeLimitHint(err error) error {
 	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
 		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
@@ -201,9 +201,10 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	return out, err
 }
 
-// loadModule returns the load of a module, and starts it in the background if
-// necessary. A module is fetched only once, unless its pull policy is Always
-// and the WasmPlugin has changed. name identifies the plugin in the log.
+// loadModule returns the [moduleLoad] that tracks the fetching and compiling of
+// a module, and starts that work in the background if necessary. A module is
+// fetched only once, unless its pull policy is Always and the WasmPlugin has
+// changed. name identifies the plugin in the log.
 func (h *host) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *moduleLoad {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
@@ -224,9 +225,9 @@ func (h *host) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.
 	return l
 }
 
-// fetchWithRetry fetches and compiles a module and stores the result in to.
-// After a failure it retries with backoff, until the module is no longer
-// referenced.
+// fetchWithRetry fetches and compiles a module and stores the result in the
+// given moduleLoad. After a failure it retries with backoff, until the
+// moduleLoad is no longer referenced.
 func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
 	for pause := h.retryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()

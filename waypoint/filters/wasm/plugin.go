@@ -36,7 +36,7 @@ type plugin struct {
 	addingInstance atomic.Bool
 	closed         chan struct{} // closed when the plugin is no longer used
 	// startErr is the error of the last instance that failed to start, at
-	// failedAt. Both are guarded by mu.
+	// startFailedAt. Both are guarded by mu.
 	startErr           error
 	startFailedAt      time.Time
 	allowStopIteration bool         // allow_on_headers_stop_iteration

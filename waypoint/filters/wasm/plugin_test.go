@@ -315,8 +315,8 @@ func BenchmarkPlugin(b *testing.B) {
 	}
 }
 
-// FuzzPairs verifies that decodePairs rejects its input or reads it within
-// bounds, and that a decoded list survives a round trip.
+// FuzzPairs verifies that decodeHeaderPairs rejects its input or reads it
+// within bounds, and that a decoded list survives a round trip.
 func FuzzPairs(f *testing.F) {
 	writePairs := func(list [][2]string) []byte {
 		var all [][2][]byte

@@ -37,8 +37,8 @@ type sharedQueue struct {
 	pendingNotifications int       // messages not yet announced to consumer
 }
 
-// notifyConsumer calls proxy_on_queue_ready in the consumer of q once for each
-// message, sequentially, until no message is unannounced.
+// notifyConsumer calls proxy_on_queue_ready in the instance that has registered
+// q, once for each message, sequentially, until no notification is pending.
 func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 	for more := true; more; {
 		s.mu.Lock()
@@ -52,8 +52,9 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 	}
 }
 
-// reserve adds more bytes to the size of the shared data, or releases memory if
-// more is negative. It returns false if the size would exceed a limit.
+// reserve changes the accounted size of the shared data by the given number of
+// bytes. A negative number releases memory. It returns false if the size would
+// exceed a limit.
 func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))

@@ -15,8 +15,9 @@ import (
 // push that configures them. A slower plugin delays only its own filter chains.
 const quickStartTimeout = 250 * time.Millisecond
 
-// A startup creates a filter in the background. Filters keep their startup
-// alive, so a plugin starts once for as long as its configuration is in use.
+// A pluginStartup tracks the creation of a plugin's filter in the background.
+// Filters keep their pluginStartup alive, so a plugin starts only once for as
+// long as its configuration is in use.
 type pluginStartup struct {
 	result           atomic.Pointer[startupResult] // nil until the first attempt ends
 	chainWaiting     atomic.Bool                   // a chain has been compiled without a filter
@@ -35,9 +36,9 @@ type startupKey struct {
 	module *module
 }
 
-// startFilter returns the filter that create builds for key, or a *waitError if
-// the filter is not available. The filter must keep a reference to the startup
-// that is passed to create.
+// startFilter returns the filter that the function create builds for key, or a
+// *pluginNotReadyError if the filter is not available. The filter must keep a
+// reference to the pluginStartup that is passed to create.
 func (h *host) startFilter(
 	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
@@ -76,9 +77,9 @@ func (h *host) startFilter(
 	return got.filter, nil
 }
 
-// startWithRetry calls create. If there is not enough memory, it retries for as
-// long as the plugin is configured, because a previous version of the plugin
-// may still hold memory.
+// startWithRetry starts a plugin by calling the function create. If there is
+// not enough memory, it retries for as long as the plugin is configured,
+// because a previous version of the plugin may still hold memory.
 func (h *host) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
 	target := weak.Make(s)
 	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
@@ -109,8 +110,8 @@ func (h *host) attemptStart(s *pluginStartup, create func(*pluginStartup) (filte
 	return isOutOfMemory(got.err)
 }
 
-// A waitError explains why a plugin's filter is not available yet, and holds
-// the [filter.Pending] that signals a change.
+// A pluginNotReadyError explains why a plugin's filter is not available yet,
+// and holds the [filter.Pending] that signals a change.
 type pluginNotReadyError struct {
 	error
 	pending *filter.Pending

@@ -32,8 +32,8 @@ type streamContext struct {
 	// headers were forwarded. Body callbacks use it, because they may run on
 	// another goroutine.
 	recordSnapshot *telemetry.Record
-	// logging is true once the request has ended. The plugin can then read the
-	// request and response headers, but cannot change anything.
+	// inLogPhase is true once the request has ended. The plugin can then read
+	// the request and response headers, but cannot change anything.
 	inLogPhase    bool
 	properties    map[string]string // set by proxy_set_property
 	propertyBytes int               // see maxPropertyBytes
@@ -304,9 +304,9 @@ func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Acti
 	return filter.Continue
 }
 
-// record returns the request's telemetry record. While the plugin is processing
-// the response, it returns a copy that includes the response headers, because
-// the record gets them only after they have been sent.
+// telemetryRecord returns the request's telemetry record. While the plugin is
+// processing the response, it returns a copy that includes the response
+// headers, because the record gets them only after they have been sent.
 func (s *streamContext) telemetryRecord() *telemetry.Record {
 	h := s.x.Response
 	if h == nil || s.inLogPhase {

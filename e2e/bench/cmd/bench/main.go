@@ -148,13 +148,13 @@ func run(ctx context.Context, o commandFlags) error {
 	return nil
 }
 
-// rowGrowth is the value of -rows that selects only the growth table. Every set
-// of rows also includes that table.
+// costGrowthScenario is the value of -rows that selects only the growth table.
+// Every set of rows also includes that table.
 const costGrowthScenario = "growth"
 
-// measureGrowth runs the growth benchmarks, which need no proxy. It returns nil
-// if rows selects specific scenarios. The benchmarks can use all CPUs, because
-// this process is pinned only afterward.
+// measureCostGrowth runs the growth benchmarks, which need no proxy. It returns
+// nil if rows selects specific scenarios. The benchmarks can use all CPUs,
+// because this process is pinned only afterward.
 func measureCostGrowth(ctx context.Context, rows, root string) ([]bench.CostGrowth, error) {
 	if rows != "" && rows != costGrowthScenario {
 		return nil, nil
@@ -335,8 +335,8 @@ func loadEarlierRuns(report *bench.Report, files string) error {
 	return nil
 }
 
-// saveRawData writes report as JSON to path, or to .cache/bench under root if
-// path is empty. It also saves the partial results of a failed run.
+// saveReportJSON writes report as JSON to path, or to .cache/bench under root
+// if path is empty. It also saves the partial results of a failed run.
 func saveReportJSON(report *bench.Report, path, root string) error {
 	if len(report.Samples) == 0 {
 		return nil

@@ -76,9 +76,9 @@ func run(o commandFlags) error {
 	return outer.ListenAndServeTLS("", "")
 }
 
-// protocols returns the HTTP versions for the server side or the upstream side
-// of the proxy. On an http2 port, clients may use either version, and the pod
-// receives HTTP/2.
+// httpProtocols returns the HTTP versions for the server side or the upstream
+// side of the proxy. On an http2 port, clients may use either version, and the
+// pod receives HTTP/2.
 func httpProtocols(o commandFlags, server bool) *http.Protocols {
 	var p http.Protocols
 	p.SetUnencryptedHTTP2(o.protocol == protocolHTTP2)

@@ -20,7 +20,7 @@ type funcProto struct {
 // A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
 	line               int32
-	operandNameIndexes [2]int32 // the operands' indexes in funcProto.names
+	operandNameIndexes [2]int32 // the operands' indexes in funcProto.operandNames
 }
 
 // An upvalueSource identifies the register or the upvalue of the enclosing

@@ -21,7 +21,8 @@ type Thread struct {
 	// nativeCalls is the number of natives that are waiting in [Thread.Call].
 	// The thread cannot yield while it is positive.
 	nativeCalls int
-	// yieldCount is the number of values that the last yield left below top.
+	// yieldedValueCount is the number of values that the last yield left below
+	// top.
 	yieldedValueCount int
 	scratchBytes      int // see ChargeScratch
 	gcMark            uint32
@@ -51,8 +52,8 @@ type frame struct {
 	base         int32 // register 0, or the first argument of a Native
 	pc           int32 // the next instruction
 	varargCount  int32 // how many extra arguments lie just below base
-	// concatLast is the stack slot of the last operand of a concatenation that
-	// a metamethod has interrupted, or 0 if there is none.
+	// lastConcatSlot is the stack slot of the last operand of a concatenation
+	// that a metamethod has interrupted, or 0 if there is none.
 	lastConcatSlot int32
 	results        resultTarget
 	catchMode      errorCatchMode
@@ -97,16 +98,16 @@ const (
 const resultsPending = -1
 
 const (
-	// maxStack and maxFrames allow at least the recursion that fits into
+	// maxStackSlots and maxFrames allow at least the recursion that fits into
 	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
 	maxStackSlots = 1 << 17
 	maxFrames     = 24_000
-	// maxDepth limits recursion on the Go stack. bytesPerDepth is an estimate
-	// of the stack memory that one level uses.
+	// maxGoStackDepth limits recursion on the Go stack. bytesPerDepth is an
+	// estimate of the stack memory that one level uses.
 	maxGoStackDepth = 1000
 	bytesPerDepth   = 2 << 10
-	// errorSteps is the number of steps charged for the Go panic that raises an
-	// error.
+	// stepsPerError is the number of steps charged for the Go panic that raises
+	// an error.
 	stepsPerError = 300
 )
 
@@ -238,9 +239,10 @@ func (t *Thread) returnFromCall(first, n int) {
 	}
 }
 
-// run calls start, and then executes Lua code until only floor frames are left
-// or the thread yields. It handles the errors that a pcall above floor catches.
-// It returns any other error and leaves the frames in place.
+// run calls the function start, and then executes Lua code until the call stack
+// has shrunk to floor frames or the thread yields. It handles the errors that a
+// pcall in a higher frame catches. It returns any other error and leaves the
+// frames in place.
 func (t *Thread) run(floor int, start func()) *Error {
 	nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.scratchBytes
 	err := t.runRecovering(floor, start)
@@ -305,7 +307,7 @@ func (t *Thread) catchError(i int, value Value) {
 }
 
 // incDepth accounts for one more level of recursion on the Go stack. It aborts
-// the task if the depth exceeds maxDepth.
+// the task if the depth exceeds maxGoStackDepth.
 func (t *Thread) incDepth() {
 	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
 		Abort(ErrNestingLimit)
@@ -359,8 +361,8 @@ func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 }
 
 // resume runs t until it yields, returns or fails. The function push pushes the
-// values that are passed to t. Afterwards, the t.yieldCount values below t.top
-// are the values that t yielded or returned.
+// values that are passed to t. Afterwards, the t.yieldedValueCount values below
+// t.top are the values that t yielded or returned.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning

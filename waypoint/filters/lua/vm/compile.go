@@ -49,7 +49,7 @@ type compiler struct {
 	operandNameIndexes map[string]int32
 }
 
-// A block is a lexical scope that is being compiled.
+// A lexicalBlock is a lexical scope that is being compiled.
 type lexicalBlock struct {
 	parent        *lexicalBlock
 	firstRegister int // its first register

@@ -68,7 +68,7 @@ func (c *compiler) pushExpr(e *expr) int {
 	return c.reserveRegisters(1, e.line)
 }
 
-// pushAll evaluates a list of expressions into consecutive registers. It
+// pushAllExprs evaluates a list of expressions into consecutive registers. It
 // returns the number of values, or allResults if the last expression has a
 // variable number of values.
 func (c *compiler) pushAllExprs(list []*expr) int32 {
@@ -82,8 +82,8 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 	return int32(len(list))
 }
 
-// pushList evaluates a list of expressions into exactly n registers. It drops
-// extra values and pads with nil.
+// pushFixedExprs evaluates a list of expressions into exactly n registers. It
+// drops extra values and pads with nil.
 func (c *compiler) pushFixedExprs(list []*expr, n, line int) {
 	end := c.freeRegister + n
 	c.useRegisters(end, line)
@@ -152,9 +152,9 @@ func (c *compiler) incDepth(e *expr) {
 	}
 }
 
-// evalInto evaluates the first value of e into the register to, which is either
-// a variable or c.freeRegister. A variable is written only by the last
-// instruction, because the expression may read it.
+// evalInto emits code that stores the first value of e in the given register,
+// which is either a variable or c.freeRegister. A variable is written only by
+// the last instruction, because the expression may read it.
 func (c *compiler) evalInto(e *expr, to int) {
 	c.incDepth(e)
 	first := c.freeRegister
@@ -200,8 +200,8 @@ func (c *compiler) evalInto(e *expr, to int) {
 	c.depth--
 }
 
-// evalIntoFree evaluates e into c.freeRegister. It handles the expressions that
-// write their result in several steps.
+// evalIntoFreeRegister evaluates e into c.freeRegister. It handles the
+// expressions that write their result in several steps.
 func (c *compiler) evalIntoFreeRegister(e *expr) {
 	to := c.freeRegister
 	switch {
@@ -271,8 +271,9 @@ func conditionalJumpOp(truthy bool) opcode {
 	return opJumpIfFalse
 }
 
-// jumpIf emits code that jumps if the truth of e equals want, and otherwise
-// falls through. It appends the positions of the jumps to jumps.
+// jumpIf emits code that jumps if the truth value of e equals the argument
+// want, and otherwise falls through. It appends the positions of the jump
+// instructions to the slice jumps and returns the result.
 func (c *compiler) jumpIf(e *expr, want bool, jumps []int) []int {
 	c.incDepth(e)
 	first := c.freeRegister

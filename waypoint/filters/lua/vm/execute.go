@@ -2,8 +2,8 @@ package vm
 
 import "math"
 
-// execute runs Lua functions until only floor frames are left or the thread
-// yields.
+// execute runs Lua functions until the call stack has shrunk to floor frames or
+// the thread yields.
 func (t *Thread) execute(floor int) {
 	for len(t.frames) > floor && t.status == statusRunning {
 		t.executeFrame(&t.frames[len(t.frames)-1])

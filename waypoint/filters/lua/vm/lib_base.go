@@ -327,7 +327,7 @@ func chunkName(name string) string {
 	return `[string "` + short + `"]`
 }
 
-// functionArg returns the function that the first argument of getfenv or
+// envFunctionArg returns the function that the first argument of getfenv or
 // setfenv refers to. It returns nil for level 0, which means the globals.
 func envFunctionArg(t *Thread) *function {
 	if fn := t.Arg(1).function(); fn != nil {

@@ -81,8 +81,9 @@ func log10(x float64) float64 {
 	return y
 }
 
-// minMaxFunc returns an implementation of math.min or math.max. keep reports
-// whether the best value so far remains the best.
+// minMaxFunc returns an implementation of math.min or math.max. The function
+// keep reports whether the minimum or maximum found so far (best) should be
+// kept instead of x.
 func minMaxFunc(keep func(best, x float64) bool) Native {
 	return func(t *Thread) int {
 		t.SpendSteps(t.args)
@@ -96,8 +97,9 @@ func minMaxFunc(keep func(best, x float64) bool) Native {
 	}
 }
 
-// checkBits returns the low 32 bits of argument i. As in LuaJIT, adding 2^52 +
-// 2^51 rounds the number and moves these bits to the end of the mantissa.
+// checkUint32Arg returns the low 32 bits of argument i. As in LuaJIT, adding
+// 2^52 + 2^51 rounds the number and moves these bits to the end of the
+// mantissa.
 func checkUint32Arg(t *Thread, i int) uint32 {
 	return uint32(math.Float64bits(t.CheckNumber(i) + (1<<52 + 1<<51)))
 }

@@ -35,8 +35,8 @@ const (
 	frameSize    = int(unsafe.Sizeof(frame{}))
 )
 
-// slackBytes is the number of bytes that a state may allocate beyond its
-// reservation. It lets small scripts keep running while large requests have
+// unreservedSlackBytes is the number of bytes that a state may allocate beyond
+// its reservation. It lets small scripts keep running while large requests have
 // exhausted the budget.
 const unreservedSlackBytes = 32 << 10
 
@@ -142,8 +142,9 @@ type heapWalker struct {
 	visitedCount   int
 }
 
-// markOf returns a pointer to the mark of v, or nil if v is not an object that
-// can refer to other objects.
+// gcMarkOf returns a pointer to the field in which a [heapWalker] marks v as
+// reachable. It returns nil if v is not an object that can refer to other
+// objects.
 func gcMarkOf(v Value) *uint32 {
 	switch v.Kind() {
 	case KindTable:

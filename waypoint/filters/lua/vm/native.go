@@ -146,9 +146,9 @@ func (t *Thread) runtimeError(format string, args ...any) {
 	t.Raise(t.String(t.positionAt(0) + fmt.Sprintf(format, args...)))
 }
 
-// typeError raises the error for a value v that does not support an action.
-// operand is 0 or 1 if v is that operand of the current instruction, and
-// noOperand otherwise.
+// typeError raises the Lua error for a value v whose type does not support an
+// operation, which the argument action names. The argument operand is 0 or 1 if
+// v is that operand of the current instruction, and noOperand otherwise.
 func (t *Thread) typeError(v Value, action string, operand int) {
 	if name := t.operandName(0, operand); name != "" {
 		t.runtimeError("attempt to %s %s (a %s value)", action, name, v.Kind())

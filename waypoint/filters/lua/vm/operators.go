@@ -112,7 +112,7 @@ func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 	return Value{}, Value{}
 }
 
-// getIndexed stores object[key] in the stack slot to. It returns false if it
+// getIndexed stores object[key] in the stack slot dst. It returns false if it
 // started a metamethod call instead.
 func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
 	v, handler := t.lookupIndex(object, key)
@@ -170,9 +170,9 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	t.Set(table, key, v)
 }
 
-// arithmetic applies op to operands that are not both numbers, and stores the
-// result in the stack slot to. It converts numeric strings or starts a
-// metamethod call.
+// arithmeticSlowPath applies op to operands that are not both numbers, and
+// stores the result in the stack slot dst. It converts numeric strings or
+// starts a metamethod call.
 func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 	a, xOK := t.toNumber(x)
 	b, yOK := t.toNumber(y)
@@ -191,8 +191,8 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 	}
 }
 
-// length stores #v in the stack slot to. It returns false if it started a
-// metamethod call instead.
+// length stores the length of v (Lua's #v) in the stack slot dst. It returns
+// false if it started a metamethod call instead.
 func (t *Thread) length(v Value, dst int) (done bool) {
 	if s := v.str(); s != nil {
 		t.stack[dst] = Int(len(s.text))
@@ -323,7 +323,8 @@ func (t *Thread) concatError(v Value, i int) {
 // gets spare capacity.
 const longStringLen = 256
 
-// join concatenates strings and numbers. It overwrites the numbers in parts.
+// joinStrings concatenates strings and numbers. It overwrites the numbers in
+// parts.
 //
 // Scripts often build a string with s = s .. x, which would take quadratic
 // time. A long result therefore gets spare capacity, and the next concatenation

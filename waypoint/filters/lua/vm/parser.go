@@ -8,7 +8,7 @@ const (
 	maxLocals      = 200
 )
 
-// A Reference is a use of a name that the script does not declare.
+// A UndeclaredReference is a use of a name that the script does not declare.
 type UndeclaredReference struct {
 	Line int
 	// Name is a global ("jit"), a field of a global ("io.open"), a method
@@ -61,9 +61,9 @@ func (p *parser) expect(t token) {
 	}
 }
 
-// expectClosing consumes the token closing, which ends a construct that the
-// token opening began on the given line. It raises a syntax error if the token
-// is missing.
+// expectClosing consumes the token that closes a construct, such as "end". The
+// arguments opening and line give the token that began the construct and its
+// line. It raises a syntax error if the closing token is missing.
 func (p *parser) expectClosing(closing, opening token, line int) {
 	if p.token != closing && line != p.line {
 		p.fail("'%s' expected (to close '%s' at line %d)", closing, opening, line)

@@ -156,7 +156,7 @@ func (p *patternMatcher) closeCapture(s, i int) int {
 	return noMatch
 }
 
-// matchSpecial matches the %b, %f or back reference at position i of the
+// matchSpecialEscape matches the %b, %f or back reference at position i of the
 // pattern. It returns the next positions in the subject and in the pattern.
 func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
@@ -239,8 +239,8 @@ func (p *patternMatcher) classEnd(i int) int {
 	return i + 1
 }
 
-// matches reports whether the character at position s of the subject belongs to
-// class.
+// matchesClassAt reports whether the character at position s of the subject
+// belongs to class.
 func (p *patternMatcher) matchesClassAt(s int, class string) bool {
 	if s >= len(p.text) {
 		return false
@@ -334,7 +334,8 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	return n
 }
 
-// spend charges n comparisons, two of which cost one step.
+// chargeComparisons charges n character comparisons to the running task's step
+// limit. Two comparisons cost one step.
 func (p *patternMatcher) chargeComparisons(n int) {
 	p.unchargedComparisons += n
 	p.t.SpendSteps(p.unchargedComparisons / 2)

@@ -29,8 +29,8 @@ type scopedVariable struct {
 	kind byte
 }
 
-// templates lists the expression templates for each type. The templates of
-// lowercase types are simple: they contain no further expressions.
+// expressionTemplates lists the expression templates for each type. The
+// templates of lowercase types are simple: they contain no further expressions.
 var expressionTemplates = map[byte][]string{
 	'n': {
 		"@N", "@N", "@N", "0", "1", "2", "3", "7", "-1", "-4", "0.5", "2.25", "255", "1e3", "0x10", "010", "3e9", "0.1",
@@ -138,8 +138,8 @@ var simpleStatements = []string{
 	"out(loadstring('local a = ...; return a, ' .. $i)($A))", "do local a, b, c = $M; out(a, b, c) end",
 }
 
-// prelude gives every program a variable of each type. The metamethods yield
-// when they can, which tests that every operator can be suspended.
+// programPrelude gives every program a variable of each type. The metamethods
+// yield when they can, which tests that every operator can be suspended.
 const programPrelude = `local n, s, b, l, r, a, counter = 1, "s", true, {1, 2}, {x = 1}, nil, 0
 local function bump() counter = counter + 1; n = n + 1; return counter end
 local function pair(x) return x, x end
@@ -225,8 +225,8 @@ func (g *programGenerator) newVariable(kind byte) scopedVariable {
 	return scopedVariable{fmt.Sprintf("%c%d", toLowerASCII(kind), g.nameCount), kind}
 }
 
-// writeBlock writes random statements and then the lines in end, with variables
-// in scope.
+// writeBlock writes a block of random statements in which the given variables
+// are in scope. The lines in the argument end follow the statements.
 func (g *programGenerator) writeBlock(depth int, variables []scopedVariable, end ...string) {
 	outer := len(g.scope)
 	g.scope = append(g.scope, variables...)

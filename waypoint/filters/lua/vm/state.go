@@ -18,8 +18,8 @@ var (
 // An Error is an error that a script raised or caused, or the reason why its
 // task was aborted.
 type Error struct {
-	// Aborted is the argument of Abort, or nil for an error that scripts can
-	// catch.
+	// AbortReason is the argument of Abort, or nil for an error that scripts
+	// can catch.
 	AbortReason error
 	// Unsupported is true if the script used a feature of LuaJIT that this
 	// interpreter does not provide.
@@ -40,13 +40,14 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("(error object is a %s value)", e.value.Kind())
 }
 
-// Unwrap returns e.Aborted.
+// Unwrap returns e.AbortReason.
 func (e *Error) Unwrap() error { return e.AbortReason }
 
 // Abort ends the running task with an error that scripts cannot catch.
 func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 
-// A State is a set of Lua globals together with the tasks that run on them.
+// A State is a set of Lua globals together with the tasks that run on them. A
+// task is a Lua thread that the host runs; see [State.NewTask].
 //
 // A State is not safe for concurrent use. Callers hold its lock while they use
 // the state or any of its values. Tasks interleave only where one of them
@@ -76,7 +77,7 @@ type State struct {
 	spareGrayList []Value // for reuse by measure
 
 	// lastConcat is the result of the last long concatenation, and
-	// lastConcatBuf is its backing memory. See [State.join].
+	// lastConcatBuf is its backing memory. See [State.joinStrings].
 	lastConcat    *luaString
 	lastConcatBuf []byte
 }
@@ -111,7 +112,7 @@ func (s *State) SpendSteps(n int) {
 	}
 }
 
-// SpendBytes charges the steps for copying or comparing n bytes.
+// SpendStepsForBytes charges the steps for copying or comparing n bytes.
 func (s *State) SpendStepsForBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
 // spendOnCompare charges the steps for comparing v with another value.

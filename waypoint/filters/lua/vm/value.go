@@ -229,8 +229,9 @@ type upvalueCell struct {
 	gcMark uint32
 }
 
-// Function returns f as a Lua function. A Go closure must list the Lua values
-// that it refers to in keep, so that their memory stays counted.
+// Function returns f as a Lua function. If f is a Go closure that refers to Lua
+// values, the caller must pass those values as the keep arguments, so that
+// their memory stays counted.
 func (s *State) Function(f Native, keep ...Value) Value {
 	s.alloc(functionSize + nativeSize + len(keep)*(8+cellSize))
 	fn := &function{native: f, env: s.globals}

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 )
 
-// A forbiddenError reports that modules must not be fetched from an address.
+// A forbiddenAddressError reports that modules must not be fetched from an
+// address.
 type forbiddenAddressError struct {
 	address netip.Addr
 	reason  string
@@ -22,9 +23,9 @@ func (e *forbiddenAddressError) Error() string {
 	return fmt.Sprintf("fetching modules from %s is not allowed: %s", e.address, e.reason)
 }
 
-// checkAddress returns a *forbiddenError if address is a link-local or cloud
-// metadata address, or is in f.Blocked. As the dialer's Control function, it
-// runs after name resolution and just before connecting.
+// checkAddress returns a *forbiddenAddressError if address is a link-local or
+// cloud metadata address, or is in f.BlockedRanges. As the dialer's Control
+// function, it runs after name resolution and just before connecting.
 func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {

@@ -65,8 +65,8 @@ type Fetcher struct {
 	// RetryDelay is the delay before the second attempt. If it is 0, half a
 	// second is used.
 	RetryDelay time.Duration
-	// Blocked lists address ranges that are never dialed, in addition to cloud
-	// metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
+	// BlockedRanges lists address ranges that are never dialed, in addition to
+	// cloud metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
 	BlockedRanges []netip.Prefix
 	// MaxBytes is the size limit of a module
 	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes

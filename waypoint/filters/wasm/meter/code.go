@@ -125,15 +125,15 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 }
 
 // trapIf returns code that pops a condition and, if the condition is true, sets
-// [SlicesGlobal] to reason and traps.
+// [FuelSlicesGlobal] to reason and traps.
 func (f *funcRewriter) trapIf(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.fuelGlobalIndex())+1), opUnreachable, opEnd)
 }
 
-// emitGrowthCheck emits code that traps if the preceding table.grow failed on a
-// limit that [Instrument] has added. A plugin that ignored the failure would
-// behave differently on Envoy.
+// emitTableGrowCheck emits code that traps if the preceding table.grow failed
+// on a limit that [Instrument] has added. A plugin that ignored the failure
+// would behave differently on Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	if uint64(table) >= uint64(len(f.tableClamped)) || !f.tableClamped[table] {
 		return
@@ -146,9 +146,9 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	)...)
 }
 
-// emitBulkCharge emits code that charges one round of fuel for every 64 bytes
-// that the next instruction writes. The length is on top of the operand stack,
-// and stays there.
+// emitBulkFuelCharge emits code that charges one round of fuel for every 64
+// bytes that the next instruction writes. The length is on top of the operand
+// stack, and stays there.
 func (f *funcRewriter) emitBulkFuelCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
@@ -157,9 +157,9 @@ func (f *funcRewriter) emitBulkFuelCharge() {
 	)...)
 }
 
-// skipBulkOperands skips the immediate operands of the instruction sub in the
-// 0xfc group. It reports whether the instruction writes a range of memory or of
-// a table.
+// skipBulkOperands skips the immediate operands of the instruction with the
+// prefix 0xfc and the given subOpcode. It reports whether the instruction
+// writes a range of memory or of a table.
 func (f *funcRewriter) skipBulkOperands(r *binaryReader, subOpcode uint32) bool {
 	switch {
 	case subOpcode <= 7: // saturating float-to-integer conversions
@@ -219,7 +219,7 @@ func skipMemArg(r *binaryReader) {
 }
 
 // skipVectorOperands skips the immediate operands of the 128-bit vector
-// instruction sub.
+// instruction with the given subOpcode.
 func skipVectorOperands(r *binaryReader, subOpcode uint32) {
 	switch {
 	case subOpcode <= 11, subOpcode == 92, subOpcode == 93:

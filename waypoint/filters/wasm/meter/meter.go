@@ -10,7 +10,7 @@
 // each function call is one round, and decrements a fuel counter. When the fuel
 // runs out, the code briefly returns to Go and starts a new slice of
 // [RoundsPerSlice] rounds. It traps when it has used as many slices as the
-// global [SlicesGlobal] allows.
+// global [FuelSlicesGlobal] allows.
 package meter
 
 import (
@@ -21,31 +21,32 @@ import (
 	"slices"
 )
 
-// SlicesGlobal is the name of an i32 global that [Instrument] exports. It holds
-// the number of slices of [RoundsPerSlice] rounds that the module may still
-// run. The host sets it before each call.
+// FuelSlicesGlobal is the name of an i32 global that [Instrument] exports. The
+// global holds the module's remaining CPU budget, in slices of [RoundsPerSlice]
+// loop iterations and function calls. The host sets it before each call.
 const FuelSlicesGlobal = "gowaypoint.slices"
 
-// StackGlobal is the name of an i32 global that [Instrument] exports. It holds
-// an estimate of the size of the call stack. The host resets it before each
-// call.
+// StackSizeGlobal is the name of an i32 global that [Instrument] exports. It
+// holds an estimate of the size of the call stack. The host resets it before
+// each call.
 const StackSizeGlobal = "gowaypoint.stack"
 
-// StartupSlices is the initial value of [SlicesGlobal], about a minute of CPU
-// time. It is enough for plugins that compile thousands of rules when they
-// start.
+// StartupFuelSlices is the initial value of [FuelSlicesGlobal], about a minute
+// of CPU time. It is enough for plugins that compile thousands of rules when
+// they start.
 const StartupFuelSlices = 120_000
 
-// These are the values of [SlicesGlobal] after a module has trapped on a limit
-// other than CPU time.
+// These are the values of [FuelSlicesGlobal] after a module has trapped on a
+// limit other than CPU time.
 const (
 	StackExceeded = -1
 	TableExceeded = -2
 )
 
 const (
-	// maxStack limits the estimated call stack, which wazero would let grow to
-	// 100 MB. Envoy's V8 allows 1 MB, but the estimate errs on the high side.
+	// maxStackBytes limits the estimated call stack, which wazero would let
+	// grow to 100 MB. Envoy's V8 allows 1 MB, but the estimate errs on the high
+	// side.
 	maxStackBytes = 4 << 20
 	// maxTableGrowth is the number of elements that a module can add to each
 	// table. Compilers emit fixed tables, and dynamic linking adds only a few
@@ -98,7 +99,7 @@ const (
 	blockTypeEmpty    = 0x40
 )
 
-// A module holds the information about a Wasm module that is needed to
+// A moduleInfo holds the information about a Wasm module that is needed to
 // instrument it.
 type moduleInfo struct {
 	paramCounts []uint32 // parameter count of each type
@@ -113,12 +114,12 @@ type moduleInfo struct {
 	tableClamped []bool
 }
 
-// fuelGlobal returns the index of the fuel counter. The next two globals are
-// SlicesGlobal and StackGlobal.
+// fuelGlobalIndex returns the index of the fuel counter. The next two globals
+// are FuelSlicesGlobal and StackSizeGlobal.
 func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m.definedGlobalCount }
 
-// refuelFunc returns the index of the added function that is called when the
-// fuel runs out.
+// refuelFuncIndex returns the index of the added function that is called when
+// the fuel runs out.
 func (m *moduleInfo) refuelFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.funcTypes))
 } // the function count fits in 32 bits
@@ -241,7 +242,8 @@ func appendToVector(vector, entry []byte) []byte {
 }
 
 // addGlobals returns the global section body with the fuel counter,
-// SlicesGlobal and StackGlobal appended. r must be at the start of the section.
+// FuelSlicesGlobal and StackSizeGlobal appended. r must be at the start of the
+// section.
 func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.b) > 0 {
 		m.definedGlobalCount = r.readU32()
@@ -253,8 +255,8 @@ func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
 	return body
 }
 
-// clampTables returns the table section with a maximum size for every table,
-// because wazero's memory limit does not cover tables.
+// limitTableSizes returns the table section with a maximum size for every
+// table, because wazero's memory limit does not cover tables.
 func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 	n := r.readU32()
 	out := binary.AppendUvarint(nil, uint64(n))

@@ -2,8 +2,8 @@ package meter
 
 import "errors"
 
-// A reader decodes the binary format of a module from the front of b. After an
-// error, all reads return zero values and err holds the first error.
+// A binaryReader decodes the binary format of a module from the front of b.
+// After an error, all reads return zero values and err holds the first error.
 type binaryReader struct {
 	b   []byte
 	err error
@@ -66,7 +66,7 @@ func (r *binaryReader) readBytes(n uint32) []byte {
 	return out
 }
 
-// readSized reads a length-prefixed sequence of bytes.
+// readLengthPrefixed reads a length-prefixed sequence of bytes.
 func (r *binaryReader) readLengthPrefixed() []byte { return r.readBytes(r.readU32()) }
 
 // readLimits reads the initial and the maximum size of a memory or a table.

@@ -24,7 +24,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// options holds the command-line flags.
+// commandFlags holds the command-line flags.
 type commandFlags struct {
 	checkTargets         bool
 	outFile              string
@@ -65,9 +65,9 @@ func runWithTimeout(o *commandFlags) error {
 	return run(ctx, o)
 }
 
-// libraryBenchmarks selects the benchmarks of packages authz and authz/rbac
-// that the report shows, which measure the cost of a decision and of a
-// configuration push. The other benchmarks are for development of the index.
+// libraryBenchmarkPattern selects the benchmarks of packages authz and
+// authz/rbac that the report shows, which measure the cost of a decision and of
+// a configuration push. The other benchmarks are for development of the index.
 const libraryBenchmarkPattern = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
 
 func run(ctx context.Context, o *commandFlags) error {
