@@ -41,7 +41,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 					t.Errorf("%T.%s has %d elements", kept, name, f.Len())
 				}
 				f = f.Slice(0, f.Cap())
-				if name == "joined" { // bytes past the length are never read
+				if name == "joinedValues" { // bytes past the length are never read
 					continue
 				}
 			}
