@@ -3,32 +3,34 @@ package authz
 // mismatchReasons explains why the clause c does not have the desired result
 // under match mode r. The argument want is the desired result. The function
 // must be called only if c evaluates to the opposite.
-func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, want bool) []Reason {
+func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
-		return e.mismatchReasonsForParts(c, r, want, !want)
+		return e.mismatchReasonsForOperands(c, r, wantMatch, !wantMatch)
 	case Or:
 		if len(c) == 0 {
 			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
 		}
-		return e.mismatchReasonsForParts(c, r, want, want)
+		return e.mismatchReasonsForOperands(c, r, wantMatch, wantMatch)
 	case *indexedOr:
-		return e.mismatchReasons(c.Or, r, want)
+		return e.mismatchReasons(c.Or, r, wantMatch)
 	case *Not:
-		return e.mismatchReasons(c.Clause, r.negated(), !want)
+		return e.mismatchReasons(c.Clause, r.negated(), !wantMatch)
 	}
-	return e.leafReasons(c, !want)
+	return e.leafReasons(c, !wantMatch)
 }
 
 // mismatchReasonsForParts explains why an And or Or, whose operands are parts,
 // does not have the desired result want. It combines the reasons of the
 // operands that have the opposite result. If oneIsEnough is set, changing any
 // one operand would be sufficient, so the reasons are returned as alternatives.
-func (e *requestEvaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, oneIsEnough bool) []Reason {
+func (e *requestEvaluation) mismatchReasonsForOperands(
+	operands []Clause, r matchMode, wantMatch, oneIsEnough bool,
+) []Reason {
 	var choice [][]Reason
-	for _, part := range parts {
-		if e.matchClause(part, r) != want {
-			choice = append(choice, e.mismatchReasons(part, r, want))
+	for _, part := range operands {
+		if e.matchClause(part, r) != wantMatch {
+			choice = append(choice, e.mismatchReasons(part, r, wantMatch))
 		}
 	}
 	if !oneIsEnough {
@@ -101,15 +103,15 @@ func (m *reasonMerger) mergedReasons(joiner string, limit int) []Reason {
 // mode r. If one operand of an And or Or determines the result, only the first
 // such operand is reported.
 func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool) []Reason {
-	var parts []Clause
+	var operands []Clause
 	var oneIsEnough bool
 	switch c := c.(type) {
 	case And:
-		parts, oneIsEnough = c, !result
+		operands, oneIsEnough = c, !result
 	case Or:
-		parts, oneIsEnough = c, result
+		operands, oneIsEnough = c, result
 	case *indexedOr:
-		parts, oneIsEnough = c.Or, result
+		operands, oneIsEnough = c.Or, result
 	case *Not:
 		return e.reasonsForResult(c.Clause, r.negated(), !result)
 	case Always:
@@ -118,7 +120,7 @@ func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool)
 		return e.leafReasons(c, !result)
 	}
 	var all reasonMerger
-	for _, part := range parts {
+	for _, part := range operands {
 		if e.matchClause(part, r) != result {
 			continue
 		}

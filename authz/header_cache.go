@@ -62,10 +62,10 @@ func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined s
 // the result. The header's comma-joined value so far is b[from:]. If oneLine is
 // set, empty values and their commas are omitted, as Envoy does for the headers
 // listed by [OneLine].
-func appendHeaderLine(b []byte, from, i int, line string, oneLine bool) []byte {
+func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {
-		comma = len(b) > from && line != ""
+		comma = len(b) > joinedStart && line != ""
 	}
 	if comma {
 		b = append(b, ',')

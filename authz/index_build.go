@@ -22,14 +22,14 @@ const (
 type policySetIndexer struct {
 	minPoliciesToIndex, minAlternativesToIndex int
 
-	extractor *indexKeyExtractor
-	indexes   []*matchIndex
+	keyExtractor *indexKeyExtractor
+	indexes      []*matchIndex
 	// memberConditions[i][j] lists the conditions that are necessary for member
 	// j of indexes[i] to match.
 	memberConditions [][][]indexCondition
 	// attributeSlots maps each of the extractor's attributes to its index in
 	// PolicySet.indexedAttributes, or to -1 if the attribute is not indexed.
-	attributeSlots []int8
+	indexedAttributePositions []int8
 }
 
 // buildIndex builds an index of the set's policies if there are at least
@@ -37,7 +37,7 @@ type policySetIndexer struct {
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &policySetIndexer{
-		minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, extractor: newIndexKeyExtractor(),
+		minPoliciesToIndex: minPolicies, minAlternativesToIndex: minAlternatives, keyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
@@ -48,13 +48,13 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 		whole := make(And, 2)
 		b.addIndex(s.index, len(s.policies), func(i int) []indexCondition {
 			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
-			return b.extractor.extractAnd(whole)
+			return b.keyExtractor.conditionsForAnd(whole)
 		})
 	}
 	if b.indexes == nil {
 		return
 	}
-	s.indexedAttributes = b.chooseAttributes()
+	s.indexedAttributes = b.chooseIndexedAttributes()
 	for i, x := range b.indexes {
 		b.populateIndex(x, b.memberConditions[i])
 	}
@@ -75,7 +75,7 @@ func (b *policySetIndexer) indexOrClauses(c Clause) Clause {
 		}
 		if len(c) >= b.minAlternativesToIndex {
 			x := &matchIndex{alternatives: c}
-			b.addIndex(x, len(c), func(i int) []indexCondition { return b.extractor.extractConditions(c[i]) })
+			b.addIndex(x, len(c), func(i int) []indexCondition { return b.keyExtractor.extractConditions(c[i]) })
 			return &indexedOr{c, x}
 		}
 	case *Not:
@@ -94,22 +94,22 @@ func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []ind
 
 // chooseAttributes returns the most frequently tested attributes, up to
 // maxIndexedAttributes, and records their indexes in b.attributeSlots.
-func (b *policySetIndexer) chooseAttributes() []indexedAttribute {
-	order := make([]int, len(b.extractor.attributes))
+func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
+	order := make([]int, len(b.keyExtractor.attributes))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.extractor.keysPerAttribute[j], b.extractor.keysPerAttribute[i])
+		return cmp.Compare(b.keyExtractor.keysPerAttribute[j], b.keyExtractor.keysPerAttribute[i])
 	})
-	b.attributeSlots = make([]int8, len(order))
-	for i := range b.attributeSlots {
-		b.attributeSlots[i] = -1
+	b.indexedAttributePositions = make([]int8, len(order))
+	for i := range b.indexedAttributePositions {
+		b.indexedAttributePositions[i] = -1
 	}
 	chosen := make([]indexedAttribute, 0, maxIndexedAttributes)
 	for _, i := range order[:min(len(order), maxIndexedAttributes)] {
-		b.attributeSlots[i] = int8(len(chosen))
-		chosen = append(chosen, b.extractor.attributes[i])
+		b.indexedAttributePositions[i] = int8(len(chosen))
+		chosen = append(chosen, b.keyExtractor.attributes[i])
 	}
 	return chosen
 }
@@ -128,13 +128,13 @@ type indexCandidate struct {
 // the members share keys.
 type indexBuilder struct {
 	*matchIndex
-	attributeSlots   []int8
-	memberConditions [][]indexCondition
-	keyCounts        []uint32 // two hashed rows; see keyCounterIndexes
-	hashMask         uint32
-	keyBudget        int
-	pendingGroups    []unsplitMemberGroup // groups that still need splitting
-	memberArena      sliceArena[int32]
+	indexedAttributePositions []int8
+	memberConditions          [][]indexCondition
+	keyCounts                 []uint32 // two hashed rows; see keyCounterIndexes
+	keyHashMask               uint32
+	remainingSplitKeys        int
+	pendingGroups             []unsplitMemberGroup // groups that still need splitting
+	memberArena               sliceArena[int32]
 }
 
 // An unsplitMemberGroup is a list of index members that the index builder still
@@ -146,14 +146,14 @@ type unsplitMemberGroup struct {
 }
 
 func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition) {
-	w := &indexBuilder{matchIndex: x, attributeSlots: b.attributeSlots, memberConditions: reads}
+	w := &indexBuilder{matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, memberConditions: reads}
 	all := make([]indexCandidate, len(reads))
 	for i := range all {
 		all[i].position = int32(i)
 	}
 	keys := w.totalKeys(all)
 	w.keyCounts = make([]uint32, 2*keyCounterRowSize(keys))
-	w.keyBudget = keys + len(reads)
+	w.remainingSplitKeys = keys + len(reads)
 	x.root = w.buildNode(all)
 	for len(w.pendingGroups) > 0 {
 		groups := w.pendingGroups
@@ -162,7 +162,7 @@ func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition
 			return cmp.Compare(len(b.candidates), len(a.candidates))
 		})
 		for _, g := range groups {
-			if w.keyBudget <= 0 {
+			if w.remainingSplitKeys <= 0 {
 				continue
 			}
 			n := w.buildNode(g.candidates)
@@ -231,7 +231,7 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 				t.firstMemberPosition = c.position
 			}
 			w.insertMember(keys[id], k.value, c.position)
-			w.keyBudget--
+			w.remainingSplitKeys--
 		}
 	}
 	w.compactAndQueueGroups(firstGroup, candidates)
@@ -253,8 +253,8 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 // countKeys resets w.keyCounts and counts the keys of all conditions that the
 // candidates have not been split on yet.
 func (w *indexBuilder) countKeys(candidates []indexCandidate) {
-	w.hashMask = uint32(keyCounterRowSize(w.totalKeys(candidates))) - 1
-	clear(w.keyCounts[:2*(w.hashMask+1)])
+	w.keyHashMask = uint32(keyCounterRowSize(w.totalKeys(candidates))) - 1
+	clear(w.keyCounts[:2*(w.keyHashMask+1)])
 	for _, c := range candidates {
 		for i, condition := range w.memberConditions[c.position] {
 			if c.usedConditionMask&(1<<i) != 0 {
@@ -275,7 +275,7 @@ func (w *indexBuilder) countKeys(candidates []indexCandidate) {
 // of its counters, which is unlikely.
 func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
-	return hash & w.hashMask, w.hashMask + 1 + (hash*golden>>8)&w.hashMask
+	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
 
 // rarestCondition returns the index of the condition under which c should be
@@ -320,7 +320,7 @@ func firstKeyMatchKind(keys []indexKey) keyMatchKind {
 // that is not indexed.
 func (w *indexBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.attributeSlots[keys[i].attributeIndex] < 0 {
+		if w.indexedAttributePositions[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
 		one, two := w.keyCounterIndexes(keys[i].hash)
@@ -335,7 +335,7 @@ type lookupTableID struct {
 }
 
 func (w *indexBuilder) tableIDOf(k *indexKey) lookupTableID {
-	return lookupTableID{uint8(w.attributeSlots[k.attributeIndex]), k.matchKind}
+	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
 }
 
 // insertMember adds the index member with the given position to the entry

@@ -110,9 +110,9 @@ func newCondition(keys []indexKey) indexCondition {
 func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	switch c := c.(type) {
 	case And:
-		return x.extractAnd(c)
+		return x.conditionsForAnd(c)
 	case Or:
-		return x.extractOr(len(c), func(i int) []indexCondition { return x.extractConditions(c[i]) })
+		return x.conditionsForOr(len(c), func(i int) []indexCondition { return x.extractConditions(c[i]) })
 	case *indexedOr:
 		return x.extractConditions(c.Or)
 	case *Header:
@@ -126,32 +126,32 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 			name = ":authority"
 		}
 		if c.foldedPattern != nil { // its keys are necessary in both modes
-			return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, c.foldedPattern)
+			return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, c.foldedPattern)
 		}
-		return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.extractPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
-		return x.extractTemplate(&c.Template)
+		return x.conditionsForURITemplate(&c.Template)
 	case *ServerName:
-		return x.extractPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:
-		return x.extractPattern(indexedAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
 	case *Authenticated:
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.extractPattern(indexedAttribute{kind: attrPeerName}, c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrPeerName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.extractPattern(indexedAttribute{kind: attrPeerName}, &c.Pattern)
+		return x.conditionsForPattern(indexedAttribute{kind: attrPeerName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
-		return x.extractValueTest(c, c.Value, true)
+		return x.conditionsForValueTest(c, c.Value, true)
 	case *IP:
 		return x.singleKeyCondition(indexedAttribute{kind: attrAddress, address: c.Of}, keyCIDR, encodeCIDR(c.Range))
 	case *DestinationPort:
@@ -166,7 +166,7 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 
 // extractAnd returns the index conditions for an And whose operands are parts.
 // A condition that is necessary for any operand is necessary for the whole And.
-func (x *indexKeyExtractor) extractAnd(parts []Clause) []indexCondition {
+func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 	var all []indexCondition
 	for _, part := range parts {
 		some := x.extractConditions(part)
@@ -184,7 +184,7 @@ func (x *indexKeyExtractor) extractAnd(parts []Clause) []indexCondition {
 // alternative is necessary for the whole. The result has one such union for
 // each attribute that every alternative constrains. For example, "GET /a or
 // POST /b" can be looked up both by method and by path.
-func (x *indexKeyExtractor) extractOr(n int, part func(i int) []indexCondition) []indexCondition {
+func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
 		return x.singleCondition(nil)
 	}
@@ -316,7 +316,7 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *indexKeyExtractor) extractPattern(a indexedAttribute, p *Pattern) []indexCondition {
+func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern) []indexCondition {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactFold, keyPrefixFold, keySuffixFold
@@ -335,8 +335,8 @@ func (x *indexKeyExtractor) extractPattern(a indexedAttribute, p *Pattern) []ind
 		if p.regex.re != nil {
 			return x.affixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.extractOr(len(p.regex.globs), func(i int) []indexCondition {
-			return x.extractGlob(a, &p.regex.globs[i])
+		return x.conditionsForOr(len(p.regex.globs), func(i int) []indexCondition {
+			return x.conditionsForGlob(a, &p.regex.globs[i])
 		})
 	}
 	return nil
@@ -359,7 +359,7 @@ func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind
 // Namespace and service account keys are extracted only for filter state, whose
 // values are taken from certificates. A path is controlled by the client and
 // could contain /ns/ ten thousand times.
-func (x *indexKeyExtractor) extractGlob(a indexedAttribute, g *glob) []indexCondition {
+func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []indexCondition {
 	last := len(g.literals) - 1
 	if last == 0 {
 		return x.singleKeyCondition(a, keyExact, g.literals[0])
@@ -399,7 +399,7 @@ func findSegmentAfterMarker(literal, marker string, endsValue bool) (string, boo
 	return "", false
 }
 
-func (x *indexKeyExtractor) extractTemplate(t *Template) []indexCondition {
+func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexCondition {
 	a := indexedAttribute{kind: attrPath}
 	if len(t.leadingParts) == 1 && !t.hasMultiWildcard && t.literalSuffix == "" {
 		return x.singleKeyCondition(a, keyExact, t.leadingParts[0])
@@ -412,18 +412,20 @@ func (x *indexKeyExtractor) extractTemplate(t *Template) []indexCondition {
 // that m selects. The attribute's values are a string or the strings of a
 // top-level list, so a test on an element of a nested list yields no key. The
 // argument top is false once t is inside a list test.
-func (x *indexKeyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []indexCondition {
+func (x *indexKeyExtractor) conditionsForValueTest(m *MetadataIs, t ValueTest, topLevel bool) []indexCondition {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.extractPattern(indexedAttribute{
+		return x.conditionsForPattern(indexedAttribute{
 			kind: attrMetadata, address: Address(m.From), name: metadataAttributeName(m), metadataClause: m,
 		}, &t.Pattern)
 	case *ValueListHas:
-		if top {
-			return x.extractValueTest(m, t.Element, false)
+		if topLevel {
+			return x.conditionsForValueTest(m, t.Element, false)
 		}
 	case ValueAnyOf:
-		return x.extractOr(len(t), func(i int) []indexCondition { return x.extractValueTest(m, t[i], top) })
+		return x.conditionsForOr(len(t), func(i int) []indexCondition {
+			return x.conditionsForValueTest(m, t[i], topLevel)
+		})
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ const maxListedAlternatives = 3
 // Unlike [PolicySet.Explain], Why has a cost limit that neither the policies
 // nor the request can raise. It evaluates each examined clause once or twice,
 // and abbreviates long lists of expected values to three.
-func (s *PolicySet) Why(r *Request, clauses int) Why {
+func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
 	}
@@ -51,7 +51,7 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 		w.Policy = PolicyExplanation{
 			Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true,
 		}
-		if size, ok := p.countClauses(clauses); ok {
+		if size, ok := p.countClauses(maxClauses); ok {
 			w.Spent = size
 			w.Policy.Reasons = e.reasonsForResult(And{p.permissions, p.principals}, p.matchMode, true)
 		}
@@ -60,7 +60,7 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 	nearest := 0
 	for i := range s.policies {
 		p := &s.policies[i]
-		size, ok := p.countClauses(clauses - w.Spent)
+		size, ok := p.countClauses(maxClauses - w.Spent)
 		if !ok {
 			break
 		}

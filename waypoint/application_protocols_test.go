@@ -220,7 +220,7 @@ func TestUnknownUpgradeIsRejected(t *testing.T) {
 // TestDirectResponseWithoutBody verifies that a direct response with status 204
 // has no body, even if the route configures one.
 func TestDirectResponseWithoutBody(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range v.GetRoutes() {
 				r.Action = &routev3.Route_DirectResponse{

@@ -77,38 +77,38 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 		preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	)
 	for _, sent := range []struct {
-		when, bytes string
-		response    string // awaited before the client disconnects
+		when, payload string
+		response      string // awaited before the client disconnects
 	}{
 		{when: "without a word"},
-		{when: "in a method", bytes: "GE"},
-		{when: "in a request line", bytes: "GET /hello HT"},
-		{when: "in a head", bytes: "GET /hello HTTP/1.1\r\nHost: hello"},
-		{when: "before a body", bytes: upload},
-		{when: "in a body", bytes: upload + "some"},
-		{when: "in a chunk", bytes: chunks + "10\r\nsome"},
-		{when: "between chunks", bytes: chunks + "4\r\nsome\r\n"},
-		{when: "after a request", bytes: fmt.Sprintf(get, "/slow")},
-		{when: "after an answer", bytes: fmt.Sprintf(get, ""), response: "done"},
-		{when: "in the next head", bytes: fmt.Sprintf(get, "") + "GET /he", response: "done"},
-		{when: "in an answer", bytes: fmt.Sprintf(get, "/endless"), response: "xxxx"},
-		{when: "in a WebSocket", bytes: upgrade, response: "\r\n\r\n"},
-		{when: "in HTTP/2's preface", bytes: preface[:10]},
-		{when: "after HTTP/2's preface", bytes: preface},
-		{when: "in HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x06\x04"},
+		{when: "in a method", payload: "GE"},
+		{when: "in a request line", payload: "GET /hello HT"},
+		{when: "in a head", payload: "GET /hello HTTP/1.1\r\nHost: hello"},
+		{when: "before a body", payload: upload},
+		{when: "in a body", payload: upload + "some"},
+		{when: "in a chunk", payload: chunks + "10\r\nsome"},
+		{when: "between chunks", payload: chunks + "4\r\nsome\r\n"},
+		{when: "after a request", payload: fmt.Sprintf(get, "/slow")},
+		{when: "after an answer", payload: fmt.Sprintf(get, ""), response: "done"},
+		{when: "in the next head", payload: fmt.Sprintf(get, "") + "GET /he", response: "done"},
+		{when: "in an answer", payload: fmt.Sprintf(get, "/endless"), response: "xxxx"},
+		{when: "in a WebSocket", payload: upgrade, response: "\r\n\r\n"},
+		{when: "in HTTP/2's preface", payload: preface[:10]},
+		{when: "after HTTP/2's preface", payload: preface},
+		{when: "in HTTP/2's SETTINGS", payload: preface + "\x00\x00\x06\x04"},
 		{
-			when: "after HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00",
+			when: "after HTTP/2's SETTINGS", payload: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00",
 			response: "\x00\x00\x00\x04\x01",
 		},
-		{when: "after some bytes", bytes: "bytes", response: ""},
+		{when: "after some bytes", payload: "bytes", response: ""},
 	} {
-		for _, to := range []string{httpServiceAddr, grpcServiceAddr, sniffedServiceAddr, tcpServiceAddr} {
-			if sent.response != "" && to == tcpServiceAddr && strings.Contains(sent.when, "HTTP/2") {
+		for _, targetAddr := range []string{httpServiceAddr, grpcServiceAddr, sniffedServiceAddr, tcpServiceAddr} {
+			if sent.response != "" && targetAddr == tcpServiceAddr && strings.Contains(sent.when, "HTTP/2") {
 				continue // the pod's response is unpredictable
 			}
-			t.Run(sent.when+" to "+to, func(t *testing.T) {
+			t.Run(sent.when+" to "+targetAddr, func(t *testing.T) {
 				t.Parallel()
-				if err := m.sendAndDisconnect(t, to, sent.bytes, sent.response); err != nil {
+				if err := m.sendAndDisconnect(t, targetAddr, sent.payload, sent.response); err != nil {
 					t.Error(err)
 				}
 			})
@@ -129,14 +129,14 @@ func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 // bytes to it, and then disconnects as ztunnel would. If the argument response
 // is not empty, it waits for that response before it disconnects. It returns an
 // error if the waypoint ends the tunnel in a way that ztunnel logs as an error.
-func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) error {
+func (m *testMesh) sendAndDisconnect(t *testing.T, targetAddr, payload, response string) error {
 	s, err := m.newHBONEClient("sleep").conn.Open()
 	testutil.NoError(t, err)
-	tunnel, err := hbone.Connect(context.Background(), s, to, nil, false)
+	tunnel, err := hbone.Connect(context.Background(), s, targetAddr, nil, false)
 	testutil.NoError(t, err)
 	late := time.AfterFunc(20*time.Second, func() { tunnel.Reset(message.InternalError) })
 	defer late.Stop()
-	_, err = io.WriteString(tunnel, bytes)
+	_, err = io.WriteString(tunnel, payload)
 	testutil.NoError(t, err)
 	var got strings.Builder
 	b := make([]byte, 1000)

@@ -35,8 +35,8 @@ func (s *Server) compilerOptions() config.Options {
 			Node: s.cfg.Node.GetCluster(), Log: s.log, Outages: &s.calloutOutages,
 			Baggage: baggage, Compression: s.cfg.Compressors, Budget: s.h2Options.Budget,
 			Plugins: wasm.Options{
-				RateLimits: out.rateLimits,
-				Extensions: s.cfg.Extensions, Secrets: &s.pullSecrets, Offline: s.cfg.dryRun,
+				RateLimits: out.callerRateLimits,
+				Extensions: s.cfg.Extensions, Secrets: &s.wasmPullSecrets, Offline: s.cfg.dryRun,
 				MemoryLimit: s.memoryLimit.Load,
 				Fetcher: &fetch.Fetcher{
 					InsecureHosts: s.cfg.InsecureRegistries, BlockedRanges: s.cfg.WasmBlockedRanges,

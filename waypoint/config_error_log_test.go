@@ -24,7 +24,7 @@ import (
 // access log, and the other makes a port fail closed.
 func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
 		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
 		testutil.NoError(t, err)

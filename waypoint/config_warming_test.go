@@ -67,7 +67,7 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	m.ads.mu.Unlock()
 	m.pushAndWait(t, func() { m.ads.removeResource(xdsclient.TypeCluster, httpClusterName) })
 	m.ads.withholdResource(httpClusterName)
-	m.pushAndWait(t, func() { m.ads.setRawResource(httpClusterName, cluster.GetTypeUrl(), cluster.GetValue()) })
+	m.pushAndWait(t, func() { m.ads.setEncodedResource(httpClusterName, cluster.GetTypeUrl(), cluster.GetValue()) })
 	if c := m.server.CompiledConfig().Clusters[httpClusterName]; c == nil || c.Warm {
 		t.Fatalf("the cluster is %+v, want it active and warming", c)
 	}
@@ -94,7 +94,7 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 // a deleted extension config waits for the new version instead of running the
 // old one. istiod never reports that an extension config was deleted.
 func TestDeletedExtensionIsForgotten(t *testing.T) {
-	withScript := editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	withScript := editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
 			ConfigDiscovery: &corev3.ExtensionConfigSource{
 				ConfigSource: &corev3.ConfigSource{
@@ -116,7 +116,9 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	get := func() int { status, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); return status }
 
 	m.pushAndWait(t, func() {
-		m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) { h.HttpFilters = h.HttpFilters[1:] }))
+		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+			h.HttpFilters = h.HttpFilters[1:]
+		}))
 	})
 	m.ads.withholdResource("ext")
 	m.pushAndWait(t, func() { m.editMainListener(withScript) })

@@ -108,7 +108,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		"%COMMON_DURATION(US_RX_BEG:US_RX_END:ns)%\n"
 	const format = "%DYNAMIC_METADATA(authz:policy)% %DYNAMIC_METADATA(authz:rule)% " +
 		"%CEL(metadata.filter_metadata['authz'].result)%: %DYNAMIC_METADATA(authz:reason)%\n"
-	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{
 			fileAccessLog(t, stock, istioAccessLogFormat), fileAccessLog(t, custom, format),
 			fileAccessLog(t, timed, times),
@@ -189,7 +189,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "log")
-	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, istioAccessLogFormat)}
 	}))
 	m.logDenialReasons = true

@@ -61,7 +61,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			}
 
 			for name, r := range was {
-				m.ads.setRawResource(name, typeURL, r.GetValue())
+				m.ads.setEncodedResource(name, typeURL, r.GetValue())
 			}
 			testutil.Eventually(t, "nothing behind", func() error {
 				if m.metricLine(series) != "" {

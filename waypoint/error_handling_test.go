@@ -35,7 +35,7 @@ const (
 
 // editHTTPManager returns a listener edit that applies edit to the HTTP
 // connection manager of httpChainName.
-func editHTTPManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
+func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			if c.GetName() != httpChainName {
@@ -108,7 +108,7 @@ func TestBadConfiguration(t *testing.T) {
 	}
 
 	t.Run("unknown filter", func(t *testing.T) {
-		m := start(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		m := start(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			processor, err := anypb.New(&extprocv3.ExternalProcessor{})
 			testutil.NoError(t, err)
 			h.HttpFilters = append([]*hcmv3.HttpFilter{
@@ -119,18 +119,18 @@ func TestBadConfiguration(t *testing.T) {
 			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
 		}
 		found := false
-		for _, r := range m.server.SupportReport().FailedParts {
+		for _, r := range m.server.SupportReport().FailClosedResources {
 			found = found || strings.Contains(r.Resource, httpChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
-			t.Errorf("the census does not name it: %v", m.server.SupportReport().FailedParts)
+			t.Errorf("the census does not name it: %v", m.server.SupportReport().FailClosedResources)
 		}
 		healthy(t, m)
 	})
 
 	t.Run("broken regex", func(t *testing.T) {
 		m := start(t)
-		m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 				PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 		}))
@@ -152,7 +152,7 @@ func TestBadConfiguration(t *testing.T) {
 		m.ads.mu.Lock()
 		whole := m.ads.resources[xdsclient.TypeCluster][httpClusterName].GetValue()
 		m.ads.mu.Unlock()
-		m.ads.setRawResource(httpClusterName, xdsclient.TypeCluster, whole[:len(whole)-3])
+		m.ads.setEncodedResource(httpClusterName, xdsclient.TypeCluster, whole[:len(whole)-3])
 		m.waitForNACK(t, httpClusterName)
 		healthy(t, m)
 		// The previous cluster is still active. Its pod responds, but not with
@@ -337,7 +337,7 @@ func TestTruncatedResponse(t *testing.T) {
 func TestRouteTimeout(t *testing.T) {
 	m := newSampleMesh(t, func(l *listenerv3.Listener) {
 		removeRBACFilters(l)
-		editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 				for _, r := range v.GetRoutes() {
 					r.GetRoute().Timeout = durationpb.New(200 * time.Millisecond)

@@ -48,7 +48,7 @@ func (p scriptedExtProcServer) Process(s procv3.ExternalProcessor_ProcessServer)
 
 // prependHTTPFilter inserts an HTTP filter before all others.
 func (m *testMesh) prependHTTPFilter(name string, config proto.Message) {
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
 	}))
 }

@@ -26,7 +26,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 		t.Run(fmt.Sprint("quiet=", quiet), func(t *testing.T) {
 			t.Parallel()
 			logPath := filepath.Join(t.TempDir(), "asked")
-			m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, logPath,
 					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% "+
 						"%CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}

@@ -19,7 +19,7 @@ import (
 // carry the HTTP/2 options of the connection manager.
 func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{
 			MaxConcurrentStreams:        wrapperspb.UInt32(streams),
 			InitialStreamWindowSize:     wrapperspb.UInt32(streamWindow),

@@ -106,7 +106,7 @@ func TestHeaderCase(t *testing.T) {
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
 			StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}},
 	}
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpProtocolOptions = &corev3.Http1ProtocolOptions{HeaderKeyFormat: keep}
 	}))
 	m.editClusterHTTP1Options(httpClusterName,
@@ -159,7 +159,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 // TestSlowRequestGets408 verifies that a client that does not finish its
 // request headers or body in time gets status 408 with "connection: close".
 func TestSlowRequestGets408(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond),
 			durationpb.New(200*time.Millisecond)
 	}))
@@ -194,7 +194,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	// Closing the upstream connection takes up to 2 seconds, and longer on a
 	// busy machine.
 	const idle = 6 * time.Second
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
 		h.DrainTimeout = durationpb.New(time.Millisecond)
 	}))
@@ -252,7 +252,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // original request.
 func TestMirrorStreamsRequestBody(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 				for _, r := range v.GetRoutes() {
 					if a := r.GetRoute(); a != nil {

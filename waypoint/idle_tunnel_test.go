@@ -65,7 +65,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 func TestParkedTunnelsKeepState(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
 			MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5),
 		}

@@ -81,7 +81,7 @@ func luaScript(source string) *luav3.Lua {
 // addUnrelatedRouteEdit returns a listener edit that adds a route that no
 // request in these tests matches.
 func addUnrelatedRouteEdit() func(*listenerv3.Listener) {
-	return editHTTPManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
+	return editHTTPConnManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
 // denyTCPEdit returns a listener edit that denies all connections to the TCP
@@ -118,13 +118,13 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
-		"a redirect":    editHTTPManager(addRouteEdit("/hello/order", redirect)),
+		"a redirect":    editHTTPConnManager(addRouteEdit("/hello/order", redirect)),
 		"a DENY policy": denyRequestsEdit(t, "/hello/order"),
-		"no route": editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		"no route": editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts = nil
 		}),
 		"no Service":            removeServiceEdit(t),
-		"an unsupported filter": editHTTPManager(addHTTPFilterEdit(emptyTypedStruct("example.com.Filter"))),
+		"an unsupported filter": editHTTPConnManager(addHTTPFilterEdit(emptyTypedStruct("example.com.Filter"))),
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
@@ -164,7 +164,7 @@ func TestPushDuringAuthorization(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-				editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
+				editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())))
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			var calls atomic.Int64
@@ -191,7 +191,8 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	if testing.Short() {
 		streams = 200
 	}
-	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPManager(addHTTPFilterEdit(extAuthzFilter())))
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
+		editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())))
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.startHBONEPod(podV2IP, serveGreeter)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -232,7 +233,7 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 // unrelated route does not.
 func TestPerRouteGuardChange(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
-		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			r := firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1]
 			r.Match = prefixMatch(path)
 			r.TypedPerFilterConfig = perFilterConfig("ExtAuthz", &httpauthzv3.ExtAuthzPerRoute{
@@ -240,7 +241,7 @@ func TestPerRouteGuardChange(t *testing.T) {
 		})
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
+		editHTTPConnManager(addHTTPFilterEdit(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -271,7 +272,7 @@ func TestMatcherChangeDrains(t *testing.T) {
 					"@type": "type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput", "header_name": ":path"}},
 				"prefix_match_map": {"map": {"`+prefix+`": {"action": {"name": "skip", "typed_config": {
 					"@type": "type.googleapis.com/envoy.extensions.filters.common.matcher.action.v3.SkipFilter"}}}}}}}}`), &wrapper))
-		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
 				return f.GetName() == "ExtensionWithMatcher"
 			})

@@ -28,7 +28,7 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 		}
 	})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{
 			InlineString: `function envoy_on_request(h) if not h:body() then h:respond({[":status"] = "401"}, "no signature") end end`}}
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})},

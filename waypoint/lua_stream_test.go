@@ -31,7 +31,7 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 	// The script numbers the chunks and transforms each one with the named
 	// function of Lua's string library.
 	use := func(change string) {
-		m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			script := &corev3.DataSource{
 				Specifier: &corev3.DataSource_InlineString{InlineString: `function envoy_on_request(h)
 				local n = 0

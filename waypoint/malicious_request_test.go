@@ -26,7 +26,7 @@ import (
 // an upgrade is allowed, which runs before the filters. For example,
 // "/ws/../hello" does not match the prefix "/ws".
 func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.UpgradeConfigs = nil
 		vh := h.GetRouteConfig().GetVirtualHosts()[0]
 		ws := proto.Clone(vh.GetRoutes()[0]).(*routev3.Route)
@@ -140,7 +140,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 	t.Parallel()
 	// Complete headers arrive within this time, even on a busy machine.
 	const timeout = time.Second
-	m := newSampleMesh(t, removeRBACFilters, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout = durationpb.New(timeout)
 	}))
 	m.startHelloPods()

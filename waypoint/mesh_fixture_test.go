@@ -54,11 +54,11 @@ type testMesh struct {
 	logDenialReasons  bool         // see Config.LogDenialReasons
 	disableFailureLog bool         // see Config.DisableFailureLog
 
-	extensions       []extend.Extension // see Config.Extensions
-	podBaggageHeader string             // baggage header in pods' CONNECT responses
-	connLifetime     compiled.ConnectionLifetime
-	drainTime        time.Duration // see Config.DrainTime
-	windowBudget     int64         // see Config.WindowBudget
+	extensions          []extend.Extension // see Config.Extensions
+	podBaggageHeader    string             // baggage header in pods' CONNECT responses
+	connLifetime        compiled.ConnectionLifetime
+	drainTime           time.Duration // see Config.DrainTime
+	receiveWindowBudget int64         // see Config.WindowBudget
 	// beforeCertificateHook, if non-nil, runs concurrently with the waypoint,
 	// which gets its certificate only after the function returns. If it is nil,
 	// the waypoint starts with a certificate.
@@ -111,7 +111,7 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 			return l, err
 		},
 		Dialer: m,
-		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.windowBudget,
+		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.receiveWindowBudget,
 		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog,
 		ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
 	})
@@ -393,10 +393,10 @@ func resourceName(m proto.Message) string {
 func (a *fakeADS) setResource(name string, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	testutil.NoError(a.t, err)
-	a.setRawResource(name, "type.googleapis.com/"+string(m.ProtoReflect().Descriptor().FullName()), b)
+	a.setEncodedResource(name, "type.googleapis.com/"+string(m.ProtoReflect().Descriptor().FullName()), b)
 }
 
-func (a *fakeADS) setRawResource(name, typeURL string, b []byte) {
+func (a *fakeADS) setEncodedResource(name, typeURL string, b []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.resources[typeURL] == nil {

@@ -321,7 +321,7 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	}
 	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
 		m.pushAndWait(t, func() {
-			m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{HeadersWithUnderscoresAction: a}
 			}))
 		})

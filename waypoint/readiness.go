@@ -23,7 +23,7 @@ func (s *Server) Ready() error {
 	if err := s.certMonitor.CheckExpiry(); err != nil {
 		return err
 	}
-	if s.wasReady.Load() {
+	if s.hasBeenReady.Load() {
 		return nil
 	}
 	cds, lds := s.xds.Stats(xdsclient.TypeCluster), s.xds.Stats(xdsclient.TypeListener)
@@ -62,6 +62,6 @@ func (s *Server) Ready() error {
 	if !s.tunnelServer.IsListening(p) {
 		return errors.New("server is not live: its ports are not open yet")
 	}
-	s.wasReady.Store(true)
+	s.hasBeenReady.Store(true)
 	return nil
 }

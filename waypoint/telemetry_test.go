@@ -65,7 +65,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 	})
 	logFile := filepath.Join(t.TempDir(), "access.log")
-	m := newSampleMesh(t, editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
 			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true,
 			CollectorHostname: "zipkin.test:9411"})
@@ -88,9 +88,9 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("zipkin", "10.9.9.9", 9411)})
 	m.startPlainPod("10.9.9.9:9411", collector)
-	m.ads.setRawResource("c//Pod/default/sleep", workloadTypeURL,
+	m.ads.setEncodedResource("c//Pod/default/sleep", workloadTypeURL,
 		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setRawResource("c//Pod/default/hw", workloadTypeURL,
+	m.ads.setEncodedResource("c//Pod/default/hw", workloadTypeURL,
 		encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
 			"helloworld", "helloworld", "v1", 10, 244, 0, 2))
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))

@@ -92,9 +92,9 @@ const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.d
 // readGreeting opens a tunnel to the serveGreeter backend at the given address.
 // It returns the connection, a reader for the connection and the first line
 // received. The line is empty if no greeting arrives.
-func readGreeting(t *testing.T, c *hboneClient, to string) (net.Conn, *bufio.Reader, string) {
+func readGreeting(t *testing.T, c *hboneClient, targetAddr string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
-	conn, err := c.openTunnel(to)
+	conn, err := c.openTunnel(targetAddr)
 	if err != nil { // the reset arrived before the 200 was read
 		return nil, nil, ""
 	}

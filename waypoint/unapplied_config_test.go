@@ -70,7 +70,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	get("/hello", 200)
 
 	before := m.server.CompiledConfig().Version
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})},
 			h.HttpFilters...)
 	}))
@@ -94,7 +94,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}},
 	}
 	before = m.server.CompiledConfig().Version
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters[0] = httpFilter(t, "new.deny",
 			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
 				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -115,7 +115,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		t.Errorf("the metric says %q", line)
 	}
 
-	m.editMainListener(editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"},
 		}
@@ -148,7 +148,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	discovered := func(name string) func(*listenerv3.Listener) {
-		return editHTTPManager(func(h *hcmv3.HttpConnectionManager) {
+		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = append([]*hcmv3.HttpFilter{
 				{
 					Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
@@ -168,8 +168,8 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		t.Fatal(s)
 	}
 	m.pushAndWait(t, func() { m.editMainListener(discovered("comes")) })
-	if s := get(); s != 200 || len(m.server.SupportReport().FailedParts) > 0 {
-		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.SupportReport().FailedParts)
+	if s := get(); s != 200 || len(m.server.SupportReport().FailClosedResources) > 0 {
+		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.SupportReport().FailClosedResources)
 	}
 	warm := func() error {
 		if len(m.server.CompiledConfig().WarmingChains) > 0 {

@@ -26,7 +26,7 @@ func TestCleanRemovesSecrets(t *testing.T) {
 	m.connect()
 	m.takeRequests()
 	send := func(value string) *Update {
-		return m.receive(&discoveryv3.DeltaDiscoveryResponse{
+		return m.receiveResponse(&discoveryv3.DeltaDiscoveryResponse{
 			TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{
 				{Name: "a", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(value)}},
 			},
@@ -36,16 +36,17 @@ func TestCleanRemovesSecrets(t *testing.T) {
 	if got := string(u.Changed[0].Value); got != "plain " {
 		t.Errorf("the handler gets %q", got)
 	}
-	m.finish(nil, time.Time{})
-	if r, _ := m.get(TypeCluster, "a"); string(r.Value) != "plain " {
+	m.finishResponse(nil, time.Time{})
+	if r, _ := m.acceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
 		t.Errorf("the cache has %q", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {
 		t.Errorf("%+v", u)
 	}
-	m.finish(nil, time.Time{})
-	m.finish([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})
-	if failed := m.failures(TypeCluster); len(failed) != 1 || string(failed[0].Failure.Resource.Value) != "bad " {
+	m.finishResponse(nil, time.Time{})
+	m.finishResponse([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})
+	if failed := m.rejectedEntries(TypeCluster); len(failed) != 1 ||
+		string(failed[0].Failure.Resource.Value) != "bad " {
 		t.Errorf("what was rejected is kept as %+v", failed)
 	}
 }

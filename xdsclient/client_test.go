@@ -130,26 +130,26 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	const n = 40_000
 	m.connect()
 	m.takeRequests()
-	m.receive(clusterResponse(n))
-	m.finish(nil, time.Now())
+	m.receiveResponse(clusterResponse(n))
+	m.finishResponse(nil, time.Now())
 
 	m.connect()
 	if got := m.takeRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
 		t.Fatalf("%d names are told", len(got.GetInitialResourceVersions()))
 	}
-	u := m.receive(clusterResponse(n - 2))
+	u := m.receiveResponse(clusterResponse(n - 2))
 	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {
 		t.Fatalf("update %v", u)
 	}
-	m.finish(nil, time.Now())
+	m.finishResponse(nil, time.Now())
 	if got := len(m.typeSnapshot(TypeCluster).Entries); got != n-2 {
 		t.Errorf("%d are held", got)
 	}
 	// Only the first response is treated as complete.
-	if u := m.receive(clusterResponse(1)); u != nil {
+	if u := m.receiveResponse(clusterResponse(1)); u != nil {
 		t.Errorf("the second response removed %d", len(u.Removed))
 	}
-	m.finish(nil, time.Now())
+	m.finishResponse(nil, time.Now())
 }
 
 // BenchmarkUnchangedPush measures a push of 10,000 clusters, none of which has
@@ -161,8 +161,8 @@ func BenchmarkUnchangedPush(b *testing.B) {
 	resp := clusterResponse(10_000)
 	b.ReportAllocs()
 	for b.Loop() {
-		m.receive(resp)
-		m.finish(nil, time.Time{})
+		m.receiveResponse(resp)
+		m.finishResponse(nil, time.Time{})
 		m.takeRequests()
 	}
 }

@@ -204,7 +204,7 @@ func (f *framePool) Put(part *[]byte) {
 			continue
 		}
 		if b.buffersInUse--; b.buffersInUse == 0 {
-			f.scheduleTrim()
+			f.scheduleIdleBlockRelease()
 		}
 		return
 	}
@@ -212,7 +212,7 @@ func (f *framePool) Put(part *[]byte) {
 
 // scheduleTrim arranges for trim to run after blockIdleTimeout, replacing any
 // earlier schedule. The caller must hold f.mu.
-func (f *framePool) scheduleTrim() {
+func (f *framePool) scheduleIdleBlockRelease() {
 	if f.trimTimer == nil {
 		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
 	} else {

@@ -23,10 +23,10 @@ import (
 type scriptedAttempt struct {
 	// code rejects the stream. With OK, the server sends one response and then
 	// closes the stream.
-	code  codes.Code
-	lasts time.Duration
+	code            codes.Code
+	attemptDuration time.Duration
 	// limit is the longest wait that may follow. The shortest is half of it.
-	limit time.Duration
+	maxWait time.Duration
 }
 
 // TestReconnectBackoff verifies how long Run waits after each attempt, with the
@@ -53,7 +53,7 @@ func TestReconnectBackoff(t *testing.T) {
 			target := serveAttempts(t, attempts)
 			synctest.Test(t, func(t *testing.T) {
 				for i, wait := range measureWaits(t, target, attempts) {
-					if limit := attempts[i].limit; wait < limit/2 || wait > limit {
+					if limit := attempts[i].maxWait; wait < limit/2 || wait > limit {
 						t.Errorf("waited %v after attempt %d, want between %v and %v", wait, i, limit/2, limit)
 					}
 				}
@@ -102,7 +102,7 @@ func measureWaits(t *testing.T, target string, attempts []scriptedAttempt) (wait
 			return
 		}
 		// Run counts the time in this callback as part of the attempt.
-		time.Sleep(attempts[ended].lasts)
+		time.Sleep(attempts[ended].attemptDuration)
 		ended, lastEnd = ended+1, time.Now()
 	}
 	c, err := New(Config{

@@ -62,7 +62,7 @@ func (r *Resource) equalsBytes(value []byte) bool {
 func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	if len(value) >= largeValueBytes {
 		if cached != nil && cached.accepted != nil {
-			r.shareFields(value, cached.accepted)
+			r.reuseUnchangedFields(value, cached.accepted)
 		}
 		if r.Fields == nil {
 			r.copyFields(value)
@@ -99,7 +99,7 @@ func (r *Resource) copyFields(value []byte) {
 // and copies each other field separately. It leaves r unchanged if value is
 // invalid or if at least half of old's backing block would be retained without
 // being used.
-func (r *Resource) shareFields(value []byte, old *Resource) {
+func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0
 	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {

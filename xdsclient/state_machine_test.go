@@ -105,20 +105,20 @@ func (w *scriptRunner) runCommand(command string) {
 	case "unsubscribe":
 		w.machine.unsubscribe(typeURLFor(w.t, args[0]), args[1:])
 	case "recv":
-		w.printUpdate(w.machine.receive(parseScriptResponse(w.t, args)))
+		w.printUpdate(w.machine.receiveResponse(parseScriptResponse(w.t, args)))
 	case "accept":
 		var unapplied []Rejection
 		if len(args) > 0 { // the arguments name an unapplied part
 			unapplied = []Rejection{{Name: args[0], Field: args[1], Reason: strings.Join(args[2:], " ")}}
 		}
-		w.machine.finish(nil, w.now, unapplied...)
+		w.machine.finishResponse(nil, w.now, unapplied...)
 	case "reject":
 		var rejected []Rejection
 		for _, r := range strings.Split(strings.TrimPrefix(command, "reject "), " | ") {
 			part := strings.SplitN(r, " ", 3)
 			rejected = append(rejected, Rejection{Name: part[0], Field: part[1], Reason: part[2]})
 		}
-		w.machine.finish(rejected, w.now)
+		w.machine.finishResponse(rejected, w.now)
 	case "show":
 		w.printSnapshot(w.machine.typeSnapshot(typeURLFor(w.t, args[0])))
 	default:

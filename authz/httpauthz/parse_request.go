@@ -145,7 +145,7 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 		for _, resolved := range others.resolvedPaths {
 			out.otherTargets = append(out.otherTargets, resolved+query)
 		}
-		out.attributes.OtherPaths = others.spellings
+		out.attributes.OtherPaths = others.pathSpellings
 	}
 	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		forward, err := withPath(r, path, query)

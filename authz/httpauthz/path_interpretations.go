@@ -24,7 +24,7 @@ type pathInterpretations struct {
 	// spellings lists every interpretation in every spelling that a policy
 	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
 	// denied.
-	spellings []string
+	pathSpellings []string
 }
 
 // maxAmbiguousPathLength is the maximum length in bytes of a path that has more
@@ -36,15 +36,15 @@ const maxAmbiguousPathLength = 8 << 10
 // normalized, to which the mesh's normalization has been applied. It returns
 // false if the path is ambiguous and too long, or if one of its interpretations
 // is not a valid path.
-func interpretPath(normalized string) (pathInterpretations, bool) {
+func interpretPath(normalizedPath string) (pathInterpretations, bool) {
 	var r pathInterpretations
-	if isUnambiguousPath(normalized) {
+	if isUnambiguousPath(normalizedPath) {
 		return r, true
 	}
-	if len(normalized) > maxAmbiguousPathLength {
+	if len(normalizedPath) > maxAmbiguousPathLength {
 		return r, false
 	}
-	decoded := percentDecode(normalized)
+	decoded := percentDecode(normalizedPath)
 	asURL := decoded
 	if i := strings.IndexAny(decoded, "?#"); i >= 0 {
 		asURL = decoded[:i]
@@ -54,12 +54,12 @@ func interpretPath(normalized string) (pathInterpretations, bool) {
 		if !ok {
 			return r, false
 		}
-		if resolved != normalized && !slices.Contains(r.resolvedPaths, resolved) {
+		if resolved != normalizedPath && !slices.Contains(r.resolvedPaths, resolved) {
 			r.resolvedPaths = append(r.resolvedPaths, resolved)
 		}
 		for _, variant := range []string{text, percentDecode(resolved)} {
-			r.addSpellings(normalized, variant)
-			r.addSpellings(normalized, path.Clean("/"+variant))
+			r.addSpellings(normalizedPath, variant)
+			r.addSpellings(normalizedPath, path.Clean("/"+variant))
 		}
 	}
 	return r, true
@@ -89,10 +89,10 @@ func isUnreserved(c byte) bool {
 // escaped forms that applications produce. Code that escapes whole URLs leaves
 // reserved characters unescaped, and code that escapes single segments escapes
 // them too. A spelling that equals the normalized path is skipped.
-func (r *pathInterpretations) addSpellings(normalized, text string) {
+func (r *pathInterpretations) addSpellings(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalized && !slices.Contains(r.spellings, s) {
-			r.spellings = append(r.spellings, s)
+		if s != normalizedPath && !slices.Contains(r.pathSpellings, s) {
+			r.pathSpellings = append(r.pathSpellings, s)
 		}
 	}
 	add(text)

@@ -70,7 +70,7 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 			g = &customPolicyGroup{}
 			groups[key] = g
 		}
-		g.providers = insertSorted(g.providers, name)
+		g.providerNames = insertSorted(g.providerNames, name)
 		dry := r.isDryRun(p)
 		if dry && t.Version.groupsCustomByProvider() {
 			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
@@ -99,8 +99,8 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 // filter. Its rules are split into enforced and dry-run rules as the policies
 // specify, before istiod's quirks are applied.
 type customPolicyGroup struct {
-	providers []string // sorted
-	rules     Pair
+	providerNames []string // sorted
+	rules         Pair
 }
 
 func insertSorted(sorted []string, s string) []string {
@@ -115,13 +115,13 @@ func insertSorted(sorted []string, s string) []string {
 // lists the names of all groups of the target. It returns nil if istiod
 // generates no filter, which is the case for an HTTP provider on a TCP port.
 func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
-	c := &Custom{Provider: g.providers[0]}
+	c := &Custom{Provider: g.providerNames[0]}
 	p := providers[c.Provider]
 	switch {
-	case len(g.providers) > 1:
+	case len(g.providerNames) > 1:
 		c.Provider = ""
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
-			"supports only one", strings.Join(g.providers, ", "), t.Version)
+			"supports only one", strings.Join(g.providerNames, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
 			strings.Join(groups, ", "), multipleProvidersEnvVar)

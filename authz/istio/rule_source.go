@@ -172,16 +172,16 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 // (CVE-2026-39350). For an older release, regexLiteral returns v unchanged and
 // adds a note that recommends the fixed releases, which the argument since
 // lists.
-func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) string {
+func (t *ruleTranslator) regexLiteral(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
-	if q == v || quoted {
+	if q == v || escapesValues {
 		return q
 	}
 	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
 		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
-		t.target.Version, v, since)
-	if !slices.Contains(t.notes, note) {
-		t.notes = append(t.notes, note)
+		t.target.Version, v, fixedReleases)
+	if !slices.Contains(t.overmatchNotes, note) {
+		t.overmatchNotes = append(t.overmatchNotes, note)
 	}
 	return v
 }
@@ -219,7 +219,7 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	}
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
-		ns, sa = t.namespace, v
+		ns, sa = t.policyNamespace, v
 	}
 	ns = t.regexLiteral(ns, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
 	sa = t.regexLiteral(sa, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)

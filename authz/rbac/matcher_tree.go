@@ -176,9 +176,10 @@ func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unava
 }
 
 func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []authz.Clause) {
-	t.flattenedRules.rules = append(t.flattenedRules.rules, authz.Rule{Action: action, Policy: authz.Policy{
-		Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
-	}})
+	t.flattenedRules.matcherTreeRules = append(t.flattenedRules.matcherTreeRules,
+		authz.Rule{Action: action, Policy: authz.Policy{
+			Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
+		}})
 }
 
 // extendConditionPath returns a new slice with the conditions in path followed

@@ -20,18 +20,20 @@ func PerformanceGoals() []PerformanceTarget {
 // request in the benchmark scenario named by row. The time is relative to the
 // scenario named by floor, which sends the same bytes through the same tunnels
 // as plain TCP. The ratio varies little between machines.
-func httpOverheadTarget(what, row, floor string, limit float64) PerformanceTarget {
+func httpOverheadTarget(description, httpScenario, tcpScenario string, limit float64) PerformanceTarget {
 	of := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
-			v := medianOfPairedRounds(f(row, subject).samples, f(floor, subject).samples, func(a, b *Sample) float64 {
-				return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
-			})
+			v := medianOfPairedRounds(f(httpScenario, subject).samples, f(tcpScenario, subject).samples,
+				func(a, b *Sample) float64 {
+					return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
+				})
 			return v, v > 0
 		}
 	}
 	return PerformanceTarget{
-		Description: "CPU for HTTP relative to the same bytes over TCP, " + what, ScenarioNames: []string{row, floor},
-		Unit: UnitRatio, Limit: limit, IsRatio: true,
+		Description:   "CPU for HTTP relative to the same bytes over TCP, " + description,
+		ScenarioNames: []string{httpScenario, tcpScenario},
+		Unit:          UnitRatio, Limit: limit, IsRatio: true,
 		measuredValue: of(ProxyWaypoint), referenceValue: of(ProxyEnvoy),
 	}
 }

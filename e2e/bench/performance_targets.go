@@ -168,35 +168,37 @@ const (
 
 // A summaryLookup returns the summary for the named benchmark scenario and
 // proxy, or the zero Summary if that combination was not measured.
-type summaryLookup func(row, subject string) Summary
+type summaryLookup func(scenarioName, proxyName string) Summary
 
-func cpuRatioTarget(description, row string, limit float64) PerformanceTarget {
-	return PerformanceTarget{Description: description, ScenarioNames: []string{row}, Unit: UnitRatio,
+func cpuRatioTarget(description, scenarioName string, limit float64) PerformanceTarget {
+	return PerformanceTarget{Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio,
 		Limit: limit, IsRatio: true,
 		measuredValue: func(f summaryLookup) (float64, bool) {
-			s := f(row, ProxyWaypoint)
+			s := f(scenarioName, ProxyWaypoint)
 			return s.CPURatio, s.CPURatio > 0
 		}}
 }
 
-func memoryTarget(description, row string, limit float64, unit string, of func(*Sample) int64) PerformanceTarget {
-	get := func(subject string) func(summaryLookup) (float64, bool) {
+func memoryTarget(
+	description, scenarioName string, limit float64, unit string, of func(*Sample) int64,
+) PerformanceTarget {
+	get := func(proxyName string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
-			s := f(row, subject)
+			s := f(scenarioName, proxyName)
 			n := of(&s.Median)
 			return float64(n), n > 0
 		}
 	}
 	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{row}, Unit: unit, Limit: limit,
+		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
 		measuredValue:  get(ProxyWaypoint),
 		referenceValue: get(ProxyEnvoy),
 	}
 }
 
-func extraCPUPerRequest(row, than, subject string) func(summaryLookup) (float64, bool) {
+func extraCPUPerRequest(scenarioName, than, proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		a, b := f(row, subject), f(than, subject)
+		a, b := f(scenarioName, proxyName), f(than, proxyName)
 		return medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
 			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
 		}), a.Rounds > 0 && b.Rounds > 0
@@ -206,9 +208,9 @@ func extraCPUPerRequest(row, than, subject string) func(summaryLookup) (float64,
 // telemetryOverhead returns a function that computes the subject's CPU time per
 // request with telemetry on, relative to telemetry off. A stock Envoy has no
 // Istio metrics, so its value covers only access logs and tracing.
-func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
+func telemetryOverhead(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		a, b := f(ScenarioTelemetryOn, subject), f(ScenarioTelemetryOff, subject)
+		a, b := f(ScenarioTelemetryOn, proxyName), f(ScenarioTelemetryOff, proxyName)
 		v := medianOfPairedRounds(a.samples, b.samples, func(a, b *Sample) float64 {
 			return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
 		})
@@ -216,10 +218,10 @@ func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
+func stalledLatencyRatio(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		v := medianOfPairedRounds(f(ScenarioStalledDownloads, subject).samples,
-			f(ScenarioSmallRequests, subject).samples,
+		v := medianOfPairedRounds(f(ScenarioStalledDownloads, proxyName).samples,
+			f(ScenarioSmallRequests, proxyName).samples,
 			func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
 		return v, v > 0
 	}
@@ -228,10 +230,10 @@ func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
 // highLatencyTarget returns a target for the transfer time in row, relative to
 // the same transfer without a proxy. The limit allows for flow-control windows
 // that must grow twice, once on each side of the proxy.
-func highLatencyTarget(description, row string) PerformanceTarget {
-	get := func(subject string) func(summaryLookup) (float64, bool) {
+func highLatencyTarget(description, scenarioName string) PerformanceTarget {
+	get := func(proxyName string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
-			own := f(row, subject).samples
+			own := f(scenarioName, proxyName).samples
 			v := medianOfPairedRounds(own, own, func(a, _ *Sample) float64 {
 				return ratio(a.TransferSeconds, a.DirectTransferSeconds)
 			})
@@ -239,14 +241,14 @@ func highLatencyTarget(description, row string) PerformanceTarget {
 		}
 	}
 	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{row}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
+		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
 		measuredValue: get(ProxyWaypoint), referenceValue: get(ProxyEnvoy),
 	}
 }
 
-func twoCoreSpeedup(subject string) func(summaryLookup) (float64, bool) {
+func twoCoreSpeedup(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		v := f(ScenarioTwoCoreScaling, subject).Median.TwoCoreSpeedup
+		v := f(ScenarioTwoCoreScaling, proxyName).Median.TwoCoreSpeedup
 		return v, v > 0
 	}
 }
@@ -265,8 +267,10 @@ type TargetOutcome struct {
 // EvaluateTargets evaluates targets against the report. If the rows of a target
 // were not measured, both Measured and Met are false in its outcome.
 func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
-	find := func(row, subject string) Summary {
-		i := slices.IndexFunc(r.Summary, func(s Summary) bool { return s.Scenario == row && s.ProxyName == subject })
+	find := func(scenarioName, proxyName string) Summary {
+		i := slices.IndexFunc(r.Summary, func(s Summary) bool {
+			return s.Scenario == scenarioName && s.ProxyName == proxyName
+		})
 		if i < 0 {
 			return Summary{}
 		}
@@ -297,9 +301,9 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 // size. It considers only targets whose scenarios are all in the argument rows.
 // If slack is true, values may miss their target by a third, and noisy targets
 // are ignored.
-func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
+func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 	bad := r.checkCostGrowth()
-	for _, o := range r.missedTargets(rows, slack) {
+	for _, o := range r.missedTargets(scenarios, allowSlack) {
 		if o.Measured {
 			bad = append(bad,
 				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.Value), o.FormatLimit()))
@@ -312,22 +316,22 @@ func (r *Report) CheckTargets(rows []Scenario, slack bool) []string {
 
 // ScenariosMissingTargets returns those of the given benchmark scenarios that
 // belong to a missed performance target.
-func (r *Report) ScenariosMissingTargets(rows []Scenario, slack bool) []Scenario {
-	missed := r.missedTargets(rows, slack)
-	return slices.DeleteFunc(slices.Clone(rows), func(row Scenario) bool {
+func (r *Report) ScenariosMissingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
+	missed := r.missedTargets(scenarios, allowSlack)
+	return slices.DeleteFunc(slices.Clone(scenarios), func(scenarioName Scenario) bool {
 		return !slices.ContainsFunc(missed, func(o TargetOutcome) bool {
-			return slices.Contains(o.ScenarioNames, row.Name)
+			return slices.Contains(o.ScenarioNames, scenarioName.Name)
 		})
 	})
 }
 
-func (r *Report) missedTargets(rows []Scenario, slack bool) []TargetOutcome {
+func (r *Report) missedTargets(scenarios []Scenario, allowSlack bool) []TargetOutcome {
 	var out []TargetOutcome
 	for _, o := range r.EvaluateTargets(PerformanceTargets()) {
 		selected := !slices.ContainsFunc(o.ScenarioNames, func(name string) bool {
-			return !slices.ContainsFunc(rows, func(r Scenario) bool { return r.Name == name })
+			return !slices.ContainsFunc(scenarios, func(r Scenario) bool { return r.Name == name })
 		})
-		if selected && !o.Met && (!slack || !o.WithinSlack && !o.Noisy) {
+		if selected && !o.Met && (!allowSlack || !o.WithinSlack && !o.Noisy) {
 			out = append(out, o)
 		}
 	}

@@ -33,7 +33,7 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 				return err
 			}
 			time.Sleep(memorySettleTime)
-			start, err := proxyproc.MemoryOf(s.proxy.PID())
+			baseline, err := proxyproc.MemoryOf(s.proxy.PID())
 			if err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) 
 				if err := s.openAndCloseTunnels(ctx, n); err != nil {
 					return err
 				}
-				if g.CostBySize[i], err = s.waitForMemoryRelease(ctx, start); err != nil {
+				if g.CostBySize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
 					return err
 				}
 			}
@@ -66,13 +66,13 @@ func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 // waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
 // resident memory to return to start. It returns the remaining excess in MB,
 // but never less than memoryNoiseMB.
-func (s *measurement) waitForMemoryRelease(ctx context.Context, start proxyproc.Memory) (float64, error) {
+func (s *measurement) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
 	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
 		m, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
 			return 0, err
 		}
-		more := float64(m.Resident-start.Resident) / 1e6
+		more := float64(m.Resident-baseline.Resident) / 1e6
 		if more <= memoryNoiseMB || time.Now().After(end) {
 			return max(more, memoryNoiseMB), nil
 		}

@@ -31,7 +31,7 @@ func cpuScalingScenarios() []Scenario {
 			if err != nil {
 				return err
 			}
-			r := s.target.NewGetRequest(testmesh.NearTemplatePath, backend.DefaultBodyLength)
+			r := s.target.NewGetRequest(testmesh.NearMissRequestPath, backend.DefaultBodyLength)
 			ts, err := load.OpenTunnels(ctx, cs, 99, r)
 			if err != nil {
 				return err
@@ -44,16 +44,16 @@ func cpuScalingScenarios() []Scenario {
 // measureTwoCoreSpeedup runs row with the proxy on one CPU and then on two, one
 // of which may be shared with the load generator. It returns the two-CPU
 // sample, with TwoCoreSpeedup set.
-func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, row Scenario) (*Sample, error) {
+func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
 	one, two, ok := l.chooseScalingCPUs()
 	if !ok {
-		return nil, &SkipError{Scenario: row.Name, ProxyName: s.Name, Reason: "there is one processor only"}
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: "there is one processor only"}
 	}
-	alone, err := l.measureOnCPUs(ctx, s, row, one, false)
+	alone, err := l.measureOnCPUs(ctx, s, scenario, one, false)
 	if err != nil {
 		return nil, err
 	}
-	both, err := l.measureOnCPUs(ctx, s, row, two, len(l.ProxyCPUs) < 2)
+	both, err := l.measureOnCPUs(ctx, s, scenario, two, len(l.ProxyCPUs) < 2)
 	if err != nil {
 		return nil, err
 	}

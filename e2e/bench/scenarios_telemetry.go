@@ -51,26 +51,26 @@ type telemetrySinks struct {
 
 // startTelemetrySinks starts the telemetry receivers that row needs and
 // configures setup to use them.
-func (l *Lab) startTelemetrySinks(row Scenario, setup *proxyproc.ProxySetup) (*telemetrySinks, error) {
+func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup) (*telemetrySinks, error) {
 	var t telemetrySinks
 	var err error
-	if row.AccessLog {
+	if scenario.AccessLog {
 		if t.accessLogLines, err = sink.NewLineCounter(); err != nil {
 			return nil, err
 		}
 		setup.Config.Telemetry.AccessLog, setup.Stdout = true, t.accessLogLines.PipeWriter()
 	}
-	if row.Tracing {
+	if scenario.Tracing {
 		collector := l.loopbackAddr(4)
 		if t.spans, err = sink.NewSpanCounter(netip.AddrPortFrom(collector,
 			testmesh.CollectorPort).String()); err != nil {
 			t.close()
 			return nil, err
 		}
-		setup.Config.Telemetry.Collector, setup.Config.Telemetry.SamplePercent = collector, row.TraceSamplePercent
+		setup.Config.Telemetry.Collector, setup.Config.Telemetry.SamplePercent = collector, scenario.TraceSamplePercent
 		t.samplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
 	}
-	setup.Config.Telemetry.DisableMetrics = row.DisableMetrics
+	setup.Config.Telemetry.DisableMetrics = scenario.DisableMetrics
 	return &t, nil
 }
 

@@ -194,7 +194,7 @@ func unsupportedConfigProblems(r *config.Report) (problems []string) {
 			problems = append(problems, fmt.Sprintf("held back %s: %s", b.Resource, b.Reason))
 		}
 	}
-	for _, f := range r.FailedParts {
+	for _, f := range r.FailClosedResources {
 		problems = append(problems, fmt.Sprintf("refusal %s: %s", f.Resource, f.Reason))
 	}
 	return problems

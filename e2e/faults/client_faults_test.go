@@ -27,7 +27,7 @@ func init() {
 
 // clientConnScenario returns a scenario that injects a fault between a client's
 // ztunnel and the waypoint, either on connect or during the second request.
-func clientConnScenario(when faultTiming) faultScenario {
+func clientConnScenario(timing faultTiming) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		r := s.startLocalRelay(tcpDialer(s.waypointAddr))
@@ -35,10 +35,10 @@ func clientConnScenario(when faultTiming) faultScenario {
 		defer r.close()
 		clients := s.newClient("client", r.addr)
 		defer clients.Close()
-		if when == faultOnNextData {
+		if timing == faultOnNextData {
 			testutil.NoError(t, waitForService(clients, "neighbour"))
 		}
-		testutil.NoError(t, r.startFault(fault, when))
+		testutil.NoError(t, r.startFault(fault, timing))
 		o := sendRequest(clients, "neighbour", "/", 4*clientTimeout)
 		testutil.NoError(t, r.endFault())
 		clients.RetireConns()

@@ -96,8 +96,8 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 
 // checkOutcome returns an error if o does not match the row. The busy argument
 // is the delay that machine load may have added.
-func (c faultCase) checkOutcome(o clientOutcome, busy time.Duration) error {
-	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+busy {
+func (c faultCase) checkOutcome(o clientOutcome, loadDelay time.Duration) error {
+	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
 		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,
 			o.elapsed.Round(time.Millisecond), c.wantResult, c.minElapsed, c.maxElapsed)
 	}

@@ -61,14 +61,14 @@ var faultyPeers = map[string]faultyPeer{
 // to pod while a client requests path from service. The argument when sets the
 // timing of the fault, except that "connection refused" always occurs on
 // connect.
-func podFaultScenario(pod, service, path string, when faultTiming) faultScenario {
+func podFaultScenario(pod, service, path string, timing faultTiming) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		r := s.podRelays[pod]
 		if fault == faultRefused {
 			testutil.NoError(t, r.startFault(fault, faultOnConnect))
 		} else {
-			testutil.NoError(t, r.startFault(fault, when))
+			testutil.NoError(t, r.startFault(fault, timing))
 		}
 		o := sendRequest(s.clientPool, service, path, clientTimeout)
 		testutil.NoError(t, r.endFault())

@@ -78,13 +78,13 @@ func TestSoak(t *testing.T) {
 	for _, metric := range []struct {
 		name      string
 		maxGrowth float64 // over all samples
-		value     func(resourceUsage) float64
+		metricOf  func(resourceUsage) float64
 	}{
 		{"goroutines", 8, func(h resourceUsage) float64 { return float64(h.goroutines) }},
 		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.fileDescriptors) }},
 		{"bytes in use", 2 * maxMemoryGrowth, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
-		if n := estimateResourceGrowth(samples, metric.value); n > metric.maxGrowth {
+		if n := estimateResourceGrowth(samples, metric.metricOf); n > metric.maxGrowth {
 			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
 		}
 	}
@@ -163,11 +163,11 @@ func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Res
 // value extracts has risen from the first sample to the last. It uses the
 // median slope over all pairs of samples, so that isolated spikes from
 // in-flight work have no effect.
-func estimateResourceGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
+func estimateResourceGrowth(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {
 		for j := range i {
-			slopes = append(slopes, (value(samples[i])-value(samples[j]))/float64(i-j))
+			slopes = append(slopes, (metricOf(samples[i])-metricOf(samples[j]))/float64(i-j))
 		}
 	}
 	if len(slopes) == 0 {

@@ -29,12 +29,12 @@ func TestParity(t *testing.T) {
 			raw := &caseBatch{corpus: entries, cases: invalidObjectCases(t, entries), skipValidation: true}
 			mix := &caseBatch{corpus: entries, cases: multiObjectCases(t, entries, release, 3000)}
 			responses := istiodResponses(t, release, all.istiodRequest(), raw.istiodRequest(), mix.istiodRequest())
-			listed := newValidationDifferences(release)
-			t.Run("refused", func(t *testing.T) { checkRejections(t, release, all, responses[0], listed) })
-			t.Run("alone", func(t *testing.T) { compareChains(t, release, all, responses[0], listed) })
-			t.Run("not validated", func(t *testing.T) { compareChains(t, release, raw, responses[1], listed) })
+			differences := newValidationDifferences(release)
+			t.Run("refused", func(t *testing.T) { checkRejections(t, release, all, responses[0], differences) })
+			t.Run("alone", func(t *testing.T) { compareChains(t, release, all, responses[0], differences) })
+			t.Run("not validated", func(t *testing.T) { compareChains(t, release, raw, responses[1], differences) })
 			t.Run("together", func(t *testing.T) { compareChains(t, release, mix, responses[2], nil) })
-			listed.checkGolden(t)
+			differences.checkGolden(t)
 		})
 	}
 }
@@ -177,7 +177,7 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 // objects. If authz/istio accepts a rejected object, checkRejections records
 // the object in the argument listed.
 func checkRejections(
-	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
+	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
 ) {
 	t.Helper()
 	accepted := 0
@@ -198,7 +198,7 @@ func checkRejections(
 		if _, err := q.buildFilterChain(&TestCase{CorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
 			Chain: waypointChains[0]},
 			release.Version); err == nil {
-			listed.add("taken by us, though istiod refuses it", e.String(), reason)
+			differences.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
 	}
 	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.corpus))
@@ -223,7 +223,7 @@ func usesNewFeature(e *CorpusEntry) bool {
 // such a case, the error is recorded in the argument listed, or fails the test
 // if that argument is nil.
 func compareChains(
-	t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *validationDifferences,
+	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
 ) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
@@ -233,7 +233,7 @@ func compareChains(
 			continue
 		}
 		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.skipValidation {
-			listed.add("istiod dies of it, if it gets past its validation",
+			differences.add("istiod dies of it, if it gets past its validation",
 				strings.Join(q.objectNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
@@ -241,8 +241,9 @@ func compareChains(
 			continue
 		}
 		ours, err := q.buildFilterChain(c, release.Version)
-		if err != nil && listed != nil {
-			listed.add("an error of ours, though istiod takes it", strings.Join(q.objectNames(c), ", "), err.Error())
+		if err != nil && differences != nil {
+			differences.add("an error of ours, though istiod takes it",
+				strings.Join(q.objectNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
 			t.Errorf("%s: %v", q.describeCase(c), err)

@@ -49,8 +49,8 @@ func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) 
 		stop()
 		l.workers.Wait()
 	})
-	due := make(chan struct{}, loadWorkers)
-	l.workers.Go(func() { l.schedule(ctx, due) })
+	requestDue := make(chan struct{}, loadWorkers)
+	l.workers.Go(func() { l.scheduleRequests(ctx, requestDue) })
 	// Reuse connections only at high rates. A rarely used connection may be
 	// idle while a waypoint drains and then send a request just before the
 	// waypoint exits. No proxy can prevent that request from failing.
@@ -59,7 +59,7 @@ func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) 
 		client := from.HTTP(vip, kept && i%8 != 0)
 		l.workers.Go(func() {
 			defer client.CloseIdleConnections()
-			for range due {
+			for range requestDue {
 				l.sendOne(client)
 			}
 		})
@@ -70,8 +70,8 @@ func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) 
 // schedule signals on due whenever a request is due, until ctx is done. If no
 // worker is free, the request is skipped rather than sent later. The machine is
 // then too slow for the rate, which stopAndCheck reports.
-func (l *backgroundLoad) schedule(ctx context.Context, due chan<- struct{}) {
-	defer close(due)
+func (l *backgroundLoad) scheduleRequests(ctx context.Context, requestDue chan<- struct{}) {
+	defer close(requestDue)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	scheduled := 0
@@ -82,7 +82,7 @@ func (l *backgroundLoad) schedule(ctx context.Context, due chan<- struct{}) {
 		case now := <-tick.C:
 			for ; scheduled < int(now.Sub(l.startTime).Seconds()*float64(l.requestsPerSecond)); scheduled++ {
 				select {
-				case due <- struct{}{}:
+				case requestDue <- struct{}{}:
 				default:
 					l.mu.Lock()
 					l.skippedCount++

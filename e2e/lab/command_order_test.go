@@ -91,7 +91,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		t.Fatal(err)
 	}
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
-		s.waitStatus(t, meshClient.HTTP(vip, false), method, http.StatusForbidden)
+		s.waitForHTTPStatus(t, meshClient.HTTP(vip, false), method, http.StatusForbidden)
 	}
 
 	prober := &denialProber{client: meshClient, vip: vip, resultCounts: map[string]int{}}

@@ -29,10 +29,10 @@ import (
 // after each change, and none of them may fail.
 func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
 	load := startLoad(t, s.waypointClient, s.httpVIP, 2000)
-	kept := make([]*http.Client, 4) // one connection each, open throughout
-	for i := range kept {
-		kept[i] = s.waypointClient.HTTP(s.httpVIP, true)
-		mustSendHello(t, kept[i], http.MethodGet)
+	keepAliveClients := make([]*http.Client, 4) // one connection each, open throughout
+	for i := range keepAliveClients {
+		keepAliveClients[i] = s.waypointClient.HTTP(s.httpVIP, true)
+		mustSendHello(t, keepAliveClients[i], http.MethodGet)
 	}
 	t.Cleanup(func() {
 		s.deleteManifests(ctx, t, getOnlyPolicy)
@@ -41,11 +41,11 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 	began := time.Now()
 	for range 25 {
 		s.apply(ctx, t, getOnlyPolicy)
-		s.waitForPolicyChange(t, kept, http.StatusForbidden)
+		s.waitForPolicyChange(t, keepAliveClients, http.StatusForbidden)
 		s.setPodInService(ctx, t, s.helloPods[1].Name, false)
 		s.waitForBackendVersions(t, s.helloPods[0].Labels["version"])
 		s.deleteManifests(ctx, t, getOnlyPolicy)
-		s.waitForPolicyChange(t, kept, http.StatusOK)
+		s.waitForPolicyChange(t, keepAliveClients, http.StatusOK)
 		s.setPodInService(ctx, t, s.helloPods[1].Name, true)
 		s.waitForBackendVersions(t, "v1", "v2")
 	}
@@ -56,10 +56,10 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 // waitForPolicyChange waits until a POST on a new tunnel gets the given status,
 // which shows that a policy change is active. It then verifies that the very
 // next request of each given keep-alive client gets the same status.
-func (s *meshTest) waitForPolicyChange(t *testing.T, kept []*http.Client, status int) {
+func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
 	t.Helper()
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)
-	for _, client := range kept {
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)
+	for _, client := range keepAliveClients {
 		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
 			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
 		}
@@ -128,9 +128,9 @@ func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 	// Verify that configuration reaches the waypoint again.
 	client := s.waypointClient.HTTP(s.httpVIP, true)
 	s.applyForStep(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, client, http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, client, http.MethodPost, http.StatusOK)
+	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusOK)
 	load.stopAndCheck(t)
 	// A real ztunnel backs off for up to 15 s between reconnection attempts.
 	// Until it reconnects, it does not learn of pod changes, so replacing a
@@ -150,7 +150,7 @@ func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 		}
 		return err
 	})
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {

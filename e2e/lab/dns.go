@@ -20,7 +20,7 @@ const dnsTTLSeconds = 5
 // through ztunnel. Queries for other names are not forwarded and get NXDOMAIN.
 func (l *Lab) serveDNS(ctx context.Context) error {
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, request *dns.Msg) {
-		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.has(hostOf(w.RemoteAddr())))); err != nil &&
+		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.hasZtunnel(hostOf(w.RemoteAddr())))); err != nil &&
 			ctx.Err() == nil {
 			l.logf("DNS: %v", err)
 		}
@@ -70,7 +70,7 @@ func (l *Lab) resolveDNSQuery(request *dns.Msg, fromMeshPod bool) *dns.Msg {
 		addresses, ok = l.ztunnelConfig.LookupHost(name)
 	}
 	if !ok {
-		addresses, ok = l.services.lookup(name)
+		addresses, ok = l.services.lookupHost(name)
 	}
 	if !ok {
 		reply.Rcode = dns.RcodeNameError

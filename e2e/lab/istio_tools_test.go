@@ -117,14 +117,14 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 // policy from the proxy's configuration dump.
 func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
 		t.Errorf("authz check: %v\n%s", err, out)
 	}
 	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // testAllConfigIsSupported verifies with /census that every field that istiod
@@ -260,7 +260,7 @@ func hasSeries(text, name string, labels []string) bool {
 // istiod signs.
 func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	out, err := s.Shell(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
@@ -273,7 +273,7 @@ func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	t.Log(out)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
 	// The policy must not affect the next step.
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // teamAccountAndPolicyYAML defines a service account with admin-like
@@ -339,8 +339,8 @@ func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 		t.Fatal(err)
 	}
 	defer dedicated.Close()
-	s.waitStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
-	s.waitStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
+	s.waitForHTTPStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod",

@@ -53,7 +53,7 @@ func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
 // Main builds the lab's programs and those in more, runs the tests of m in new
 // namespaces, and returns the exit code for TestMain. Without root, Main prints
 // a notice and runs no tests. It then returns 0, or 1 in CI (CI=true).
-func Main(m interface{ Run() int }, more ...Program) int {
+func Main(m interface{ Run() int }, extraPrograms ...Program) int {
 	if os.Getenv(envInsideNamespaces) != "" {
 		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "lab:", err)
@@ -68,7 +68,7 @@ func Main(m interface{ Run() int }, more ...Program) int {
 		}
 		return 0
 	}
-	code, err := runInNamespaces(more)
+	code, err := runInNamespaces(extraPrograms)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "lab:", err)
 		return 1
@@ -78,13 +78,13 @@ func Main(m interface{ Run() int }, more ...Program) int {
 
 // runInNamespaces builds the lab's programs, reruns this binary in new
 // namespaces, and returns its exit code.
-func runInNamespaces(more []Program) (code int, err error) {
+func runInNamespaces(extraPrograms []Program) (code int, err error) {
 	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, programs.remove()) }()
-	tools, err := buildPrograms(programs.dir, more)
+	tools, err := buildPrograms(programs.dir, extraPrograms)
 	if err != nil {
 		return 0, err
 	}
@@ -115,7 +115,7 @@ func runInNamespaces(more []Program) (code int, err error) {
 // buildPrograms builds the control plane, which is cached, and builds this
 // repository's programs into the directory programs. It returns the directory
 // of the control plane tools.
-func buildPrograms(programs string, more []Program) (tools string, err error) {
+func buildPrograms(programs string, extraPrograms []Program) (tools string, err error) {
 	// The caller may be in another module.
 	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e")
 	find.Stderr = os.Stderr
@@ -152,7 +152,7 @@ func buildPrograms(programs string, more []Program) (tools string, err error) {
 			return "", fmt.Errorf("building %s: %w", target.pkg, err)
 		}
 	}
-	for _, program := range more {
+	for _, program := range extraPrograms {
 		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name),
 			program.Package)
 		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr

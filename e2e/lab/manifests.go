@@ -64,12 +64,12 @@ func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 
 // resource returns the API client for the kind of o. It retries, because the
 // API server takes a moment to serve a newly defined kind.
-func (m *manifestClient) resource(
+func (m *manifestClient) resourceClientFor(
 	ctx context.Context, o *unstructured.Unstructured,
 ) (dynamic.ResourceInterface, error) {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
-	if err := poll(ctx, 15*time.Second, func() (err error) {
+	if err := pollUntilSuccess(ctx, 15*time.Second, func() (err error) {
 		if mapping, err = m.mapper.RESTMapping(kind.GroupKind(), kind.Version); meta.IsNoMatchError(err) {
 			m.mapper.Reset()
 		}
@@ -90,9 +90,9 @@ func (m *manifestClient) resource(
 // apply applies objects with server-side apply.
 func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
-		resource, err := m.resource(ctx, o)
+		resource, err := m.resourceClientFor(ctx, o)
 		if err == nil {
-			err = poll(ctx, 10*time.Second, func() error {
+			err = pollUntilSuccess(ctx, 10*time.Second, func() error {
 				_, err := resource.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: "lab", Force: true})
 				return err
 			})
@@ -107,14 +107,14 @@ func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Uns
 // delete deletes objects and waits until they no longer exist.
 func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
-		resource, err := m.resource(ctx, o)
+		resource, err := m.resourceClientFor(ctx, o)
 		if err == nil {
 			err = resource.Delete(ctx, o.GetName(), metav1.DeleteOptions{})
 		}
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("deleting %s %s: %w", o.GetKind(), o.GetName(), err)
 		}
-		if err := poll(ctx, time.Minute, func() error {
+		if err := pollUntilSuccess(ctx, time.Minute, func() error {
 			if _, err := resource.Get(ctx, o.GetName(), metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 				return fmt.Errorf("%s %s is still there: %w", o.GetKind(), o.GetName(), err)
 			}
@@ -156,8 +156,8 @@ func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 
 // poll calls f until it succeeds, ctx is done or limit has elapsed. It returns
 // the last error from f.
-func poll(ctx context.Context, limit time.Duration, f func() error) error {
-	deadline := time.Now().Add(limit)
+func pollUntilSuccess(ctx context.Context, timeout time.Duration, f func() error) error {
+	deadline := time.Now().Add(timeout)
 	for {
 		err := f()
 		if err == nil || time.Now().After(deadline) {

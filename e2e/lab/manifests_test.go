@@ -30,7 +30,7 @@ metadata: {name: b, namespace: a}
 
 func TestPoll(t *testing.T) {
 	calls := 0
-	if err := poll(context.Background(), time.Minute, func() error {
+	if err := pollUntilSuccess(context.Background(), time.Minute, func() error {
 		if calls++; calls < 3 {
 			return errors.New("not yet")
 		}
@@ -39,12 +39,12 @@ func TestPoll(t *testing.T) {
 		t.Errorf("%d calls, %v", calls, err)
 	}
 	last := errors.New("never")
-	if err := poll(context.Background(), 0, func() error { return last }); !errors.Is(err, last) {
+	if err := pollUntilSuccess(context.Background(), 0, func() error { return last }); !errors.Is(err, last) {
 		t.Errorf("after the time is over: %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if err := poll(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) ||
+	if err := pollUntilSuccess(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) ||
 		!errors.Is(err, context.Canceled) {
 		t.Errorf("after the context: %v", err)
 	}

@@ -108,7 +108,7 @@ func (s *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml strin
 // eventually calls f until it succeeds, and fails the test after limit.
 func eventually(t *testing.T, limit time.Duration, f func() error) {
 	t.Helper()
-	if err := poll(context.Background(), limit, f); err != nil {
+	if err := pollUntilSuccess(context.Background(), limit, f); err != nil {
 		t.Fatalf("after %v: %v", limit, err)
 	}
 }
@@ -143,12 +143,12 @@ func (s *meshTest) connectClient(ctx context.Context, t *testing.T) {
 	if s.waypointClient, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
 		t.Fatal(err)
 	}
-	s.waitStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
 	t.Helper()
-	resource, err := s.manifests.resource(ctx, objectRef("Gateway", waypointName))
+	resource, err := s.manifests.resourceClientFor(ctx, objectRef("Gateway", waypointName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func objectRef(kind, name string) *unstructured.Unstructured {
 // checkCondition returns an error unless the given status condition of the
 // object is True.
 func (s *meshTest) checkCondition(ctx context.Context, kind, name, condition string) error {
-	resource, err := s.manifests.resource(ctx, objectRef(kind, name))
+	resource, err := s.manifests.resourceClientFor(ctx, objectRef(kind, name))
 	if err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 // waitStatus repeats a request until the response has the given status. A
 // change takes time to propagate from the API server through istiod to the
 // waypoint.
-func (s *meshTest) waitStatus(t *testing.T, client *http.Client, method string, status int) {
+func (s *meshTest) waitForHTTPStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {
 		if a := sendHello(client, method); a.err != nil || a.status != status {

@@ -88,7 +88,7 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
 		a.version != "v2" {
 		t.Errorf("the principal that is allowed: %s", a)

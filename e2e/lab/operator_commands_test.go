@@ -57,7 +57,7 @@ func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode
 
 // operatesWaypoint installs the chart with two replicas, and then tests the
 // commands that observe and change a waypoint.
-func (s *meshTest) operatesWaypoint(ctx context.Context, t *testing.T) {
+func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersYAML)
 	s.apply(ctx, t, manifests+"---"+viewerYAML)
 	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace store --wait=false") })
@@ -91,7 +91,7 @@ func (s *meshTest) operatesWaypoint(ctx context.Context, t *testing.T) {
 	if o.vip, err = s.VIP(ctx, "store", "store", 80); err != nil {
 		t.Fatal(err)
 	}
-	s.waitStatus(t, o.meshClient.HTTP(o.vip, false), http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, o.meshClient.HTTP(o.vip, false), http.MethodPost, http.StatusForbidden)
 
 	t.Run("status", func(t *testing.T) { o.testStatusCommand(ctx, t) })
 	t.Run("top, tap and dashboard", func(t *testing.T) { o.testCommandsCoverAllReplicas(ctx, t) })
@@ -130,7 +130,7 @@ func (o *commandRunner) startBackground(
 		t.Helper()
 		var out string
 		re := regexp.MustCompile(pattern)
-		if poll(ctx, time.Minute, func() error {
+		if pollUntilSuccess(ctx, time.Minute, func() error {
 			if out = readCommandOutput(name); !re.MatchString(out) {
 				return io.EOF
 			}

@@ -115,7 +115,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
 	s.applyForStep(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
+	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := forbidden.Read(make([]byte, 1))
@@ -136,7 +136,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Errorf("the connection of the principal that is allowed: %v", err)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }
 

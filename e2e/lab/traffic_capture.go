@@ -42,7 +42,7 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 			l.logf("following the mesh: %v", err)
 		}
 	})
-	return poll(ctx, time.Minute, func() error {
+	return pollUntilSuccess(ctx, time.Minute, func() error {
 		if _, ok := l.ztunnelConfig.LookupHost("kubernetes.default.svc." + trustDomain); !ok {
 			return errors.New("istiod has not told of the API server's service")
 		}

@@ -246,7 +246,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 	}
 	s.applyForStep(ctx, t, policy)
 	client := s.waypointClient.HTTP(s.httpVIP, true)
-	s.waitStatus(t, client, http.MethodPost, http.StatusForbidden)
+	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
 	for _, method := range testedMethods {
 		a := mustSendHello(t, client, method)
 		switch {
@@ -279,7 +279,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 	})
 	s.deleteManifests(ctx, t, policy)
 	for _, method := range testedMethods {
-		s.waitStatus(t, client, method, http.StatusOK)
+		s.waitForHTTPStatus(t, client, method, http.StatusOK)
 	}
 }
 
@@ -292,10 +292,10 @@ func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.waitForHTTPStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
 }

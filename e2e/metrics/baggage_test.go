@@ -74,7 +74,7 @@ spec:
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
-	for _, r := range m.Waypoint.SupportReport().FailedParts {
+	for _, r := range m.Waypoint.SupportReport().FailClosedResources {
 		t.Errorf("%s: %s", r.Resource, r.Reason)
 	}
 }

@@ -105,7 +105,7 @@ func (b *backendSet) handler(name string) http.HandlerFunc {
 	}
 }
 
-func (b *backendSet) count(key string) int {
+func (b *backendSet) requestCount(key string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.requestCounts[key]
@@ -118,7 +118,7 @@ func (b *backendSet) count(key string) int {
 //	-a, ~a      backend a, unhealthy or draining
 //	weight=3    the weight of the locality
 //	priority=1  the priority of the locality
-func (b *backendSet) localities(groups ...string) (all []any) {
+func (b *backendSet) buildLocalityEndpoints(groups ...string) (all []any) {
 	for i, group := range groups {
 		locality := jsonObject{"locality": jsonObject{"zone": fmt.Sprint("zone", i)}}
 		var endpoints []any
@@ -158,7 +158,7 @@ func mustAtoi(s string) int {
 func (b *backendSet) cluster(name string, settings jsonObject, groups ...string) jsonObject {
 	c := jsonObject{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
-		"load_assignment": jsonObject{"cluster_name": name, "endpoints": b.localities(groups...)},
+		"load_assignment": jsonObject{"cluster_name": name, "endpoints": b.buildLocalityEndpoints(groups...)},
 	}
 	maps.Copy(c, settings)
 	return c

@@ -139,7 +139,7 @@ func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string
 
 // http2Dialers returns, by name, a dial function for each place where the proxy
 // accepts HTTP/2: the HBONE port and the inside of a tunnel.
-func http2Dialers(n *testEnv) map[string]func() (net.Conn, error) {
+func http2Dialers(n *proxyTestEnv) map[string]func() (net.Conn, error) {
 	addr := n.startTunnelForwarder().String()
 	return map[string]func() (net.Conn, error){
 		"HBONE port": func() (net.Conn, error) { return n.dialTLS() },
@@ -308,7 +308,7 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) 
 // startWellBehavedClient starts a well-behaved client that sends sequential
 // requests on a separate HBONE connection. The returned function stops the
 // client and fails the test if any request failed.
-func startWellBehavedClient(t *testing.T, n *testEnv) (stop func(*testing.T)) {
+func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T)) {
 	t.Helper()
 	tunnel, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
@@ -445,7 +445,7 @@ func repeatHeader(name, value string, n int) (pairs []string) {
 }
 
 // proxyPeakMemoryBytes returns the proxy's peak resident memory in bytes.
-func proxyPeakMemoryBytes(t *testing.T, n *testEnv) int64 {
+func proxyPeakMemoryBytes(t *testing.T, n *proxyTestEnv) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))
 	testutil.NoError(t, err)

@@ -93,7 +93,7 @@ func sendPost(client *http.Client) error {
 
 // newZtunnelPool returns a client-side HBONE connection pool that is as strict
 // as a real ztunnel.
-func (n *testEnv) newZtunnelPool() *ztun.Pool {
+func (n *proxyTestEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)
 	p := &ztun.Pool{

@@ -20,7 +20,7 @@ import (
 func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		network string
-		attack  func(*testing.T, *testEnv)
+		attack  func(*testing.T, *proxyTestEnv)
 	}{
 		"HTTP/1.1, half of them": {"127.11.52", sendPartialHTTP1Headers},
 		"HTTP/2, unanswered":     {"127.11.53", sendLargeHeaderRequests},
@@ -46,7 +46,7 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 
 // sendPartialHTTP1Headers starts 1,800 HTTP/1.1 requests with incomplete
 // headers, 90 MB in total.
-func sendPartialHTTP1Headers(t *testing.T, n *testEnv) {
+func sendPartialHTTP1Headers(t *testing.T, n *proxyTestEnv) {
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", 50)
 	for range 20 {
 		h := n.dialHBONE()
@@ -61,7 +61,7 @@ func sendPartialHTTP1Headers(t *testing.T, n *testEnv) {
 // sendPartialHTTP2Headers starts 1,800 HTTP/2 requests with incomplete headers,
 // 210 MB in total. Each request has one header that spans eight frames and is
 // never completed.
-func sendPartialHTTP2Headers(t *testing.T, n *testEnv) {
+func sendPartialHTTP2Headers(t *testing.T, n *proxyTestEnv) {
 	// Announces a 1 MB value.
 	field := append([]byte{0x10, 1, 'x', 0x7f, 0xff, 0xff, 0x3f}, largeHeaderValue...)
 	for range 20 {
@@ -79,7 +79,7 @@ func sendPartialHTTP2Headers(t *testing.T, n *testEnv) {
 
 // sendLargeHeaderRequests sends 9,000 requests that get no response over 90
 // tunnels, with 130 MB of headers in total.
-func sendLargeHeaderRequests(t *testing.T, n *testEnv) {
+func sendLargeHeaderRequests(t *testing.T, n *proxyTestEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 		return writeRequestHeaders(f, id, "/wait", "x", largeHeaderValue)
 	})
@@ -87,7 +87,7 @@ func sendLargeHeaderRequests(t *testing.T, n *testEnv) {
 
 // sendLargeTrailerRequests is like sendLargeHeaderRequests but sends the bytes
 // in trailers.
-func sendLargeTrailerRequests(t *testing.T, n *testEnv) {
+func sendLargeTrailerRequests(t *testing.T, n *proxyTestEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{
 			StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: encodeHeaders("x", largeHeaderValue),
@@ -99,7 +99,7 @@ func sendLargeTrailerRequests(t *testing.T, n *testEnv) {
 // maximum size.
 var largeHeaderValue = strings.Repeat("a", 14_500)
 
-func writeStreamsInManyTunnels(t *testing.T, n *testEnv, request func(f *http2.Framer, id uint32) error) {
+func writeStreamsInManyTunnels(t *testing.T, n *proxyTestEnv, request func(f *http2.Framer, id uint32) error) {
 	h := n.dialHBONE()
 	for range 90 {
 		tunnel, err := n.openTunnel(h)

@@ -104,7 +104,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 
 // watchMemory samples the proxy's anonymous memory until the returned function
 // is called. That function returns the highest sample in bytes.
-func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
+func watchMemory(t *testing.T, n *proxyTestEnv) (peak func() int64) {
 	t.Helper()
 	end, done := make(chan struct{}), make(chan int64, 1)
 	go func() {
@@ -131,7 +131,7 @@ func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
 
 // openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
 // connections, and completes one request on each tunnel.
-func (n *testEnv) openIdleTunnels(t *testing.T) []message.Conn {
+func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.Conn {
 	t.Helper()
 	var mu sync.Mutex
 	var all []message.Conn
@@ -174,7 +174,7 @@ func (u *partialRequest) sendRemainder() error {
 
 // sendPartialRequests sends the beginning of partialRequestCount requests. Half
 // of them stop within the headers, and half within the body.
-func (n *testEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
+func (n *proxyTestEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
 	t.Helper()
 	const perConn = 90
 	var h *hbonepeer.Conn
@@ -209,7 +209,7 @@ const (
 
 // startSlowTransfers starts transfers in which one side is slow: a client that
 // reads or writes slowly, or a pod that reads or writes slowly.
-func (n *testEnv) startSlowTransfers(t *testing.T) *slowTransfers {
+func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 	t.Helper()
 	s := &slowTransfers{firstErr: make(chan error, 1)}
 	h := n.dialHBONE()
@@ -289,7 +289,7 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 // continuously send small requests. One reuses a tunnel, and the other opens a
 // new tunnel for each request. The returned function stops them and returns the
 // request count and the highest latency.
-func (n *testEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
+func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
 	t.Helper()
 	h := n.dialHBONE()
 	var requests, worst atomic.Int64

@@ -36,25 +36,28 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {
 		name     string
 		port     testmesh.PortProtocol
-		overload func(n *testEnv) error
+		overload func(n *proxyTestEnv) error
 	}{
 		{
 			"clients that read slowly", testmesh.HTTP,
-			func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
 		},
 		{
 			"pods that read slowly", testmesh.HTTP,
-			func(n *testEnv) error { return n.openManyTunnels(2000, true, sendUnreadUpload) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, sendUnreadUpload) },
 		},
 		{
 			"requests that nobody reads", testmesh.HTTP,
-			func(n *testEnv) error { return n.openManyTunnels(9000, false, sendUnansweredRequest) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(9000, false, sendUnansweredRequest) },
 		},
-		{"handshakes that do not end", testmesh.HTTP, func(n *testEnv) error { return n.openStalledHandshakes(5000) }},
-		{"connections without a word", testmesh.HTTP, func(n *testEnv) error { return n.openSilentConns(5000) }},
+		{
+			"handshakes that do not end", testmesh.HTTP,
+			func(n *proxyTestEnv) error { return n.openStalledHandshakes(5000) },
+		},
+		{"connections without a word", testmesh.HTTP, func(n *proxyTestEnv) error { return n.openSilentConns(5000) }},
 		{
 			"TCP sessions with a slow client", testmesh.TCP,
-			func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
+			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -81,7 +84,9 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 // continuously sends small requests. Each request uses a new tunnel, and every
 // tenth request uses a new connection. The returned function stops the client
 // and returns its request count, its errors and its highest latency.
-func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, failed []error, worst time.Duration)) {
+func (n *proxyTestEnv) startOtherClient(
+	t *testing.T,
+) (stop func() (requests int, failed []error, worst time.Duration)) {
 	t.Helper()
 	id, err := n.ca.Issue("default", "other")
 	testutil.NoError(t, err)
@@ -141,7 +146,7 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 // for each in a new goroutine. If startTogether is true, all calls start after
 // the last tunnel has opened; otherwise each starts as soon as its tunnel is
 // open. Rejected tunnels are not retried.
-func (n *testEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.Conn)) error {
+func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.Conn)) error {
 	const perConn = 90
 	var mu sync.Mutex
 	var all []message.Conn
@@ -179,7 +184,7 @@ func (n *testEnv) openManyTunnels(count int, startTogether bool, useTunnel func(
 // dialLowMemoryConn opens an HBONE connection that uses little memory in the
 // test process. Its tunnels have a receive window of 16 KiB, whereas ztunnel
 // uses 4 MiB.
-func (n *testEnv) dialLowMemoryConn() (*h2.Conn, error) {
+func (n *proxyTestEnv) dialLowMemoryConn() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {
 		return nil, err
@@ -193,7 +198,7 @@ func (n *testEnv) dialLowMemoryConn() (*h2.Conn, error) {
 	return c, nil
 }
 
-func (n *testEnv) openLowMemoryTunnel(c *h2.Conn) (message.Conn, error) {
+func (n *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.Conn, error) {
 	s, err := c.Open()
 	if err != nil {
 		return nil, err
@@ -296,7 +301,7 @@ func serveHTTP1OnTunnel(t *testing.T, tunnel message.Conn) {
 
 // openStalledHandshakes opens count connections that send a TLS ClientHello and
 // never read the server's reply.
-func (n *testEnv) openStalledHandshakes(count int) error {
+func (n *proxyTestEnv) openStalledHandshakes(count int) error {
 	hello, err := clientHello(n.clientTLS)
 	if err != nil {
 		return err
@@ -309,7 +314,7 @@ func (n *testEnv) openStalledHandshakes(count int) error {
 
 // openSilentConns opens count connections that complete the TLS handshake and
 // then send nothing.
-func (n *testEnv) openSilentConns(count int) error {
+func (n *proxyTestEnv) openSilentConns(count int) error {
 	return n.openHBONEPortConns(count, func(c net.Conn) error {
 		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
 	})
@@ -317,7 +322,7 @@ func (n *testEnv) openSilentConns(count int) error {
 
 // openHBONEPortConns opens count TCP connections to the HBONE port and calls
 // onConnect for each. It does not reopen connections that the proxy closes.
-func (n *testEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
+func (n *proxyTestEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
 	var mu sync.Mutex
 	var all []net.Conn
 	n.t.Cleanup(func() {

@@ -149,7 +149,7 @@ func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 // sendCases sends the cases concurrently and returns the result lines of each:
 // the requests that the pod received, followed by the responses.
 func sendCases(
-	t *testing.T, n *testEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
+	t *testing.T, n *proxyTestEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
 ) [][]string {
 	t.Helper()
 	h := n.dialHBONE()

@@ -15,7 +15,7 @@ import (
 // in "console" code blocks. TestDocumentedCommandsAreTested runs all remaining
 // commands.
 var commandsTestedElsewhere = []struct{ prefix, test string }{
-	{"kubectl ", "e2e/lab/docs_test.go, which has the list of those that need more than the lab"},
+	{"kubectl ", "e2e/lab/documented_commands_test.go, which has the list of those that need more than the lab"},
 	{"istioctl ", "the same"},
 	{"helm ", "the same"},
 	{"kind ", "the same"},

@@ -37,7 +37,7 @@ func enableHeapFloor() {
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
 	}}
 	f.adjustGCPercent()
-	f.scheduleAdjust()
+	f.adjustAfterEachGC()
 }
 
 type gcTuner struct {
@@ -56,10 +56,10 @@ const (
 // scheduleAdjust arranges for adjustGCPercent to be called after the next
 // garbage collection, and after each later one. It uses the finalizer of an
 // unreferenced object to detect a collection.
-func (f *gcTuner) scheduleAdjust() {
+func (f *gcTuner) adjustAfterEachGC() {
 	runtime.SetFinalizer(&struct{ _ [16]byte }{}, func(any) {
 		f.adjustGCPercent()
-		f.scheduleAdjust()
+		f.adjustAfterEachGC()
 	})
 }
 
@@ -81,10 +81,10 @@ func (f *gcTuner) adjustGCPercent() {
 // bytes before the next collection, clamped between defaultGCPercent and
 // maxGCPercent. Since Go 1.18, the runtime lets the heap grow to live + (live +
 // roots) × percent / 100, according to the documentation of SetGCPercent.
-func gcPercentForFloor(floor, live, roots uint64) int {
-	if live >= floor {
+func gcPercentForFloor(floor, liveBytes, rootBytes uint64) int {
+	if liveBytes >= floor {
 		return defaultGCPercent
 	}
 	// The clamped value fits in an int.
-	return int(min(max((floor-live)*100/max(live+roots, 1), defaultGCPercent), maxGCPercent))
+	return int(min(max((floor-liveBytes)*100/max(liveBytes+rootBytes, 1), defaultGCPercent), maxGCPercent))
 }

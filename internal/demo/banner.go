@@ -51,10 +51,10 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 		return // the mesh has no Service or no client
 	}
 	finder := &exampleRequestFinder{mesh: m, service: service, port: port}
-	allowed := finder.find(defaultPod, true)
+	allowed := finder.findRequest(defaultPod, true)
 	for _, other := range podsWithClientsFirst(m) {
 		if allowed == nil && other != defaultPod {
-			allowed = finder.find(other, true)
+			allowed = finder.findRequest(other, true)
 		}
 	}
 	if allowed == nil {
@@ -67,9 +67,9 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 		}
 	}
 	line("allowed", allowed)
-	line("denied", finder.find(defaultPod, false))
+	line("denied", finder.findRequest(defaultPod, false))
 	for _, other := range podsWithClientsFirst(m) {
-		if e := finder.find(other, true); e != nil && other.Account != allowed.client.Account {
+		if e := finder.findRequest(other, true); e != nil && other.Account != allowed.client.Account {
 			e.explicitClient = true
 			line("as another service account", e)
 			break
@@ -80,7 +80,7 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 			continue
 		}
 		to := &exampleRequestFinder{mesh: m, service: other, port: other.Ports[0].Number}
-		if e := to.find(defaultPod, true); e != nil {
+		if e := to.findRequest(defaultPod, true); e != nil {
 			e.service = other.Name + "." + other.Namespace
 			line("to another service", e)
 			break

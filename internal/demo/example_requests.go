@@ -62,7 +62,7 @@ const maxExampleCandidates = 2000
 // find returns a request from clientPod that the policies allow if allowed is
 // true, or deny if it is false. It tries simple requests first. It returns nil
 // if it finds none.
-func (a *exampleRequestFinder) find(clientPod *manifests.Pod, allowed bool) *exampleRequest {
+func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
 	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
 	if err != nil {
 		return nil // invalid policies are reported elsewhere
@@ -93,7 +93,7 @@ func (a *exampleRequestFinder) find(clientPod *manifests.Pod, allowed bool) *exa
 		for _, f := range chain {
 			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
 		}
-		if passes == allowed {
+		if passes == wantAllowed {
 			return &exampleRequest{Query: q, client: clientPod, explicitClient: clientPod != defaultPod}
 		}
 	}

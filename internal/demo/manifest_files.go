@@ -24,14 +24,14 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	if err != nil || len(paths) == 0 {
 		return defaults, nil, err
 	}
-	own, err := readManifestPaths(paths)
+	userFiles, err := readManifestPaths(paths)
 	if err != nil {
 		return nil, nil, err
 	}
-	if own, notes, err = dropUnrelatedSubdirectories(own, defaults); err != nil {
+	if userFiles, notes, err = dropUnrelatedSubdirectories(userFiles, defaults); err != nil {
 		return nil, nil, err
 	}
-	files, generated := manifests.CompleteWithDefaults(own, defaults)
+	files, generated := manifests.CompleteWithDefaults(userFiles, defaults)
 	for _, m := range generated {
 		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
@@ -42,28 +42,29 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 // meant for the demo, such as older versions of the same objects. If own does
 // not load cleanly, it drops the subdirectories that are safe to ignore. It
 // returns the remaining files and the notes for the user.
-func dropUnrelatedSubdirectories(own, defaults []manifests.File) ([]manifests.File, []string, error) {
-	if !slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
-		!slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory != "" }) {
-		return own, nil, nil
+func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
+	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
+		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory != "" }) {
+		return userFiles, nil, nil
 	}
-	load := func(own []manifests.File) (*manifests.Mesh, error) {
-		files, _ := manifests.CompleteWithDefaults(own, defaults)
+	load := func(userFiles []manifests.File) (*manifests.Mesh, error) {
+		files, _ := manifests.CompleteWithDefaults(userFiles, defaults)
 		return manifests.Load(files)
 	}
-	mesh, loadErr := load(own)
+	mesh, loadErr := load(userFiles)
 	cause := loadErr
 	if cause == nil {
 		if mesh.FirstRedefinedObject == "" {
-			return own, nil, nil
+			return userFiles, nil, nil
 		}
 		cause = fmt.Errorf("%s is defined more than once", mesh.FirstRedefinedObject)
 	}
 	// An error can hide others, so dropping only the subdirectories that are
 	// known to be faulty may not be enough.
-	faulty := manifests.FaultySubdirectories(own, loadErr)
+	faulty := manifests.FaultySubdirectories(userFiles, loadErr)
 	for _, all := range []bool{false, true} {
-		kept, dropped, err := manifests.DropSubdirectories(own, func(name string) bool { return all || faulty[name] })
+		kept, dropped, err := manifests.DropSubdirectories(userFiles,
+			func(name string) bool { return all || faulty[name] })
 		if err != nil {
 			return nil, nil, errors.Join(loadErr, err)
 		}
@@ -72,7 +73,7 @@ func dropUnrelatedSubdirectories(own, defaults []manifests.File) ([]manifests.Fi
 				"error:\n%v", strings.Join(dropped, ", "), cause)}, nil
 		}
 	}
-	return own, nil, loadErr
+	return userFiles, nil, loadErr
 }
 
 // readManifestPaths returns all manifests in paths. A file that several paths

@@ -52,7 +52,7 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 // withSubmatches matches re against values[0], passes the capture groups to the
 // callback result, and returns the callback's value. It returns a CEL error if
 // values[0] is not a string or does not match.
-func withSubmatches(re *regexp.Regexp, values []ref.Val, result func(group func(int) string) ref.Val) ref.Val {
+func withSubmatches(re *regexp.Regexp, values []ref.Val, fromGroups func(group func(int) string) ref.Val) ref.Val {
 	text, ok := values[0].(types.String)
 	if !ok {
 		return types.NoSuchOverloadErr()
@@ -61,7 +61,7 @@ func withSubmatches(re *regexp.Regexp, values []ref.Val, result func(group func(
 	if at == nil {
 		return types.NewErr("%q does not match", re)
 	}
-	return result(func(i int) string {
+	return fromGroups(func(i int) string {
 		if at[2*i] < 0 { // the group did not participate
 			return ""
 		}

@@ -14,9 +14,9 @@ const (
 	onlyPort
 )
 
-func addressOperator(form addressForm, get func(*record) netip.AddrPort) operator {
+func addressOperator(form addressForm, getAddress func(*record) netip.AddrPort) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
-		a := get(r)
+		a := getAddress(r)
 		switch {
 		case !a.IsValid():
 			return dst, kindAbsent
@@ -35,23 +35,23 @@ func addressOperator(form addressForm, get func(*record) netip.AddrPort) operato
 // other argument is ignored, as in Envoy. If the function internal returns an
 // Envoy internal address, that address is printed unchanged, or as an empty
 // string if there is a prefix length.
-func maskedAddressBuilder(
-	get func(*record) netip.AddrPort, internal func(*record) string,
+func addressWithoutPortBuilder(
+	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (operator, error) {
 	return func(p formatToken, _ Options) (operator, error) {
 		bits := -1
 		if n, err := strconv.ParseInt(strings.TrimSpace(p.arg), 10, 32); err == nil && n >= 0 {
 			bits = int(n)
 		}
-		plain := addressOperator(withoutPort, get)
+		plain := addressOperator(withoutPort, getAddress)
 		return func(dst []byte, r *record) ([]byte, valueKind) {
-			if s := internal(r); s != "" {
+			if s := getInternalAddress(r); s != "" {
 				if bits < 0 {
 					dst = append(dst, s...)
 				}
 				return dst, kindString
 			}
-			a := get(r)
+			a := getAddress(r)
 			if bits < 0 || !a.IsValid() {
 				return plain(dst, r)
 			}
@@ -98,12 +98,12 @@ func upstreamLocalInternalAddr(r *record) string {
 // of an upstream address. An Envoy internal address has no port, so the value
 // is then absent in JSON and empty in text.
 func upstreamPortBuilder(
-	get func(*record) netip.AddrPort, internal func(*record) string,
+	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (compiledCommand, error) {
-	port := addressOperator(onlyPort, get)
+	port := addressOperator(onlyPort, getAddress)
 	in := func(k valueKind) operator {
 		return func(dst []byte, r *record) ([]byte, valueKind) {
-			if internal(r) != "" {
+			if getInternalAddress(r) != "" {
 				return dst, k
 			}
 			return port(dst, r)

@@ -10,13 +10,13 @@ import (
 
 // millisOperator returns an operator that prints a duration in whole
 // milliseconds, truncated as in Envoy.
-func millisOperator(get func(*record) telemetry.Millis) operator {
-	return durationOperator(get, time.Millisecond)
+func millisOperator(getTime func(*record) telemetry.Millis) operator {
+	return durationOperator(getTime, time.Millisecond)
 }
 
-func durationOperator(get func(*record) telemetry.Millis, unit time.Duration) operator {
+func durationOperator(getTime func(*record) telemetry.Millis, unit time.Duration) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
-		d, ok := get(r).Get()
+		d, ok := getTime(r).Get()
 		if !ok {
 			return dst, kindAbsent
 		}
@@ -26,8 +26,8 @@ func durationOperator(get func(*record) telemetry.Millis, unit time.Duration) op
 
 // sinceStartOperator returns an operator that prints the milliseconds from the
 // start of the request to the moment that get selects.
-func sinceStartOperator(get func(*telemetry.Timing) telemetry.RelativeTime) operator {
-	return millisOperator(func(r *record) telemetry.Millis { return get(&r.Timing).SinceStart() })
+func sinceStartOperator(getTime func(*telemetry.Timing) telemetry.RelativeTime) operator {
+	return millisOperator(func(r *record) telemetry.Millis { return getTime(&r.Timing).SinceStart() })
 }
 
 // compileCommonDuration compiles %COMMON_DURATION(START:END:PRECISION)%.

@@ -41,11 +41,11 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, s...), kindString
 }
 
-func (v stringGetter) toCommand(max int) compiledCommand {
+func (v stringGetter) toCommand(maxBytes int) compiledCommand {
 	b := compiledCommand{
-		textOp: truncateOperator(v.appendTo, max, false), jsonOp: truncateOperator(v.appendTo, max, true),
+		textOp: truncateOperator(v.appendTo, maxBytes, false), jsonOp: truncateOperator(v.appendTo, maxBytes, true),
 	}
-	if max < 0 {
+	if maxBytes < 0 {
 		b.getString = v
 	}
 	return b
@@ -151,15 +151,15 @@ func Operators() []string {
 // truncateOperator returns an operator that truncates the output of op to max
 // bytes, which implements :LENGTH. A negative max means no limit. If json is
 // true, only strings are truncated.
-func truncateOperator(op operator, max int, json bool) operator {
-	if max < 0 {
+func truncateOperator(op operator, maxBytes int, stringsOnly bool) operator {
+	if maxBytes < 0 {
 		return op
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)
 		dst, k := op(dst, r)
-		if len(dst)-start > max && (k == kindString || !json) {
-			dst, k = dst[:start+max], kindString
+		if len(dst)-start > maxBytes && (k == kindString || !stringsOnly) {
+			dst, k = dst[:start+maxBytes], kindString
 		}
 		return dst, k
 	}
@@ -167,9 +167,9 @@ func truncateOperator(op operator, max int, json bool) operator {
 
 // stringOperator returns an operator that prints the string returned by get. An
 // empty string is treated as absent.
-func stringOperator(get func(*record) string) operator {
+func stringOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
-		s := get(r)
+		s := getValue(r)
 		if s == "" {
 			return dst, kindAbsent
 		}
@@ -179,9 +179,9 @@ func stringOperator(get func(*record) string) operator {
 
 // underscoredOperator is like stringOperator but replaces whitespace with
 // underscores, so that the value remains a single field in a text log.
-func underscoredOperator(get func(*record) string) operator {
+func underscoredOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
-		s := get(r)
+		s := getValue(r)
 		if s == "" {
 			return dst, kindAbsent
 		}
@@ -197,8 +197,8 @@ func underscoredOperator(get func(*record) string) operator {
 	}
 }
 
-func numberOperator(get func(*record) uint64) operator {
-	return func(dst []byte, r *record) ([]byte, valueKind) { return appendUint(dst, get(r)), kindRawJSON }
+func numberOperator(getValue func(*record) uint64) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) { return appendUint(dst, getValue(r)), kindRawJSON }
 }
 
 // appendUint appends v in decimal like [strconv.AppendUint], but is faster for
@@ -418,13 +418,13 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"DOWNSTREAM_PEER_CERT_V_END":          certValidityBuilder(downstreamConnTLS, certNotAfter),
 	"UPSTREAM_PEER_CERT_V_START":          certValidityBuilder(upstreamConnTLS, certNotBefore),
 	"UPSTREAM_PEER_CERT_V_END":            certValidityBuilder(upstreamConnTLS, certNotAfter),
-	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
-	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(upstreamRemoteAddr,
+	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamRemoteAddr,
 		upstreamRemoteInternalAddr),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        maskedAddressBuilder(downstreamLocalAddr, noInternalAddress),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(downstreamLocalAddr, noInternalAddress),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       maskedAddressBuilder(downstreamRemoteAddr, noInternalAddress),
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(downstreamDirectRemoteAddr,
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, noInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, noInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, noInternalAddress),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamDirectRemoteAddr,
 		noInternalAddress),
 	"HOSTNAME": func(p formatToken, o Options) (operator, error) {
 		if p.hasArg {
@@ -545,11 +545,11 @@ func compilePath(p formatToken, _ Options) (operator, error) {
 // replaced with underscores unless the argument is ALLOW_WHITESPACES. Any other
 // argument is ignored, as in Envoy.
 func compileResponseCodeDetails(p formatToken, _ Options) (operator, error) {
-	get := func(r *record) string { return r.ResponseCodeDetails }
+	getValue := func(r *record) string { return r.ResponseCodeDetails }
 	if p.arg == "ALLOW_WHITESPACES" {
-		return stringOperator(get), nil
+		return stringOperator(getValue), nil
 	}
-	return underscoredOperator(get), nil
+	return underscoredOperator(getValue), nil
 }
 
 // grpcStatusNames holds the CAMEL_STRING and SNAKE_STRING names that

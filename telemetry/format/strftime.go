@@ -19,15 +19,15 @@ func layoutStep(l string) timeFormatStep {
 
 // zeroPaddedStep returns a step that prints the number returned by get, padded
 // with zeros to at least n digits.
-func zeroPaddedStep(n int, get func(time.Time) int) timeFormatStep {
-	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, get(t), n) }
+func zeroPaddedStep(n int, getNumber func(time.Time) int) timeFormatStep {
+	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
 // spacePaddedStep returns a step that prints the number returned by get, padded
 // with a leading space to two characters.
-func spacePaddedStep(get func(time.Time) int) timeFormatStep {
+func spacePaddedStep(getNumber func(time.Time) int) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte {
-		v := get(t)
+		v := getNumber(t)
 		if v < 10 {
 			dst = append(dst, ' ')
 		}

@@ -136,7 +136,7 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 	}
 	s := m.customSeries.series[id]
 	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
-		m.customSeries.expire(now, shortIdleTimeout)
+		m.customSeries.removeIdleSeries(now, shortIdleTimeout)
 	}
 	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
 		m.overflowCount.Add(1)
@@ -158,7 +158,7 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 
 // expire removes the series that have been unused for longer than maxIdle or
 // their own idle timeout, whichever is shorter. The caller must hold c.mu.
-func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
+func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration) {
 	for id, s := range c.series {
 		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {
 			delete(c.series, id)
@@ -170,7 +170,7 @@ func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
 // Prometheus text format.
 func (c *customSeriesSet) write(e *promWriter, now time.Time) {
 	c.mu.Lock()
-	c.expire(now, noIdleLimit)
+	c.removeIdleSeries(now, noIdleLimit)
 	all := make([]customSeriesID, 0, len(c.series))
 	series := make(map[customSeriesID]*customSeries, len(c.series))
 	for id, s := range c.series {

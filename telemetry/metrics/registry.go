@@ -147,14 +147,14 @@ var gzipWriterPool = sync.Pool{New: func() any {
 // uses OpenMetrics with exemplars if the scraper prefers that format, and the
 // Prometheus text format otherwise. The response is compressed if the scraper
 // accepts gzip.
-func serveScrape(w http.ResponseWriter, req *http.Request, write func(w io.Writer, exemplars bool)) {
+func serveScrape(w http.ResponseWriter, req *http.Request, writeMetrics func(w io.Writer, exemplars bool)) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	body := func(w io.Writer) { write(w, false) }
+	body := func(w io.Writer) { writeMetrics(w, false) }
 	if wantsOpenMetrics(req.Header) {
 		w.Header().Set("Content-Type", openMetricsContentType)
 		body = func(w io.Writer) {
 			o := &openMetricsWriter{w: w, seenFamilies: map[string]bool{}}
-			write(o, true)
+			writeMetrics(o, true)
 			o.writeEOF()
 		}
 	}

@@ -95,17 +95,17 @@ type encodedRepeatedFields map[protowire.Number][][]byte
 // writeLargeAny writes the Any a as JSON, and decodes only one list element of
 // its message at a time. The argument rest must be an empty message of the type
 // that the Any contains, and receives the message's other fields.
-func (d *configDumpWriter) writeLargeAny(a *anypb.Any, rest protoreflect.Message, prefix string) {
+func (d *configDumpWriter) writeLargeAny(a *anypb.Any, emptyMsg protoreflect.Message, prefix string) {
 	lists := encodedRepeatedFields{}
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
-		if fd := rest.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
+		if fd := emptyMsg.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
 			lists[f.Number] = append(lists[f.Number], f.Value)
 		} else {
-			d.decodeMessage(f.Raw, rest)
+			d.decodeMessage(f.Raw, emptyMsg)
 		}
 	})
 	if err == nil { // an active resource is well-formed
-		d.writeObject(a.GetTypeUrl(), rest, lists, prefix)
+		d.writeObject(a.GetTypeUrl(), emptyMsg, lists, prefix)
 	}
 }
 

@@ -111,8 +111,8 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		st := &c.Stats
 		counter("upstream_rq_total", st.RequestsTotal.Load())
 		gauge("upstream_rq_active", st.RequestsActive.Load())
-		gauge("upstream_rq_pending_active", st.PendingActive.Load())
-		counter("upstream_rq_pending_overflow", st.Overflows.Load())
+		gauge("upstream_rq_pending_active", st.PendingRequestsActive.Load())
+		counter("upstream_rq_pending_overflow", st.RequestOverflows.Load())
 		counter("upstream_rq_timeout", st.Timeouts.Load())
 		counter("upstream_rq_retry", st.RetriesTotal.Load())
 		counter("upstream_rq_retry_overflow", st.RetryOverflows.Load())
@@ -120,7 +120,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		counter("upstream_cx_total", st.ConnectionsTotal.Load())
 		gauge("upstream_cx_active", st.ConnectionsActive.Load())
 		counter("upstream_cx_connect_fail", st.ConnectFailures.Load())
-		counter("upstream_cx_none_healthy", st.NoneHealthy.Load())
+		counter("upstream_cx_none_healthy", st.NoHealthyHostErrors.Load())
 		counter("outlier_detection.ejections_enforced_total", st.Ejections.Load())
 		counter("outlier_detection.ejections_overflow", st.EjectionsOverflow.Load())
 		hosts, ejected := c.Hosts(), int64(0)
@@ -138,7 +138,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		}
 		l := c.Config().CircuitBreakers
 		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
-		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
+		breaker("rq_pending_open", "remaining_pending", st.PendingRequestsActive.Load(), l.MaxPending)
 		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
 		// A retry budget's limit varies with the requests in flight.
 		if l.RetryBudget == nil {

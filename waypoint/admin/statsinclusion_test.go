@@ -15,7 +15,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	const name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 	st := &w.clusters.Get(name).Stats
 	for i, c := range []*atomic.Uint64{
-		&st.Overflows, &st.SessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
+		&st.RequestOverflows, &st.SessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
 	} {
 		c.Store(uint64(i + 1))
 	}

@@ -27,7 +27,7 @@ const (
 
 // defaultJitterPercent spreads the closing of connections that were opened
 // together, such as after a rollout, over a fifth of their lifetime.
-const defaultJitterPercent = 20
+const defaultLifetimeJitterPercent = 20
 
 // readGowaypointEnv reads the GOWAYPOINT_ settings and the Wasm fetch settings
 // into b. The environment takes precedence over ProxyConfig.proxyMetadata.
@@ -56,7 +56,7 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
 			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), // fits in a uint32
 		Jitter: nonNegativeOrDefault(env, envConnectionJitter,
-			env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
+			env.getFloat(envConnectionJitter, defaultLifetimeJitterPercent), defaultLifetimeJitterPercent),
 	}
 }
 

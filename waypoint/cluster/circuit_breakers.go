@@ -35,7 +35,7 @@ func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
 func (h *Host) TryBeginRequest() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.RequestsActive, c.Config().CircuitBreakers.MaxRequests) {
-		c.Stats.Overflows.Add(1)
+		c.Stats.RequestOverflows.Add(1)
 		return false
 	}
 	h.inFlightCount.Add(1)
@@ -77,7 +77,7 @@ func (c *Cluster) TryBeginRetry() bool {
 	limits := &c.Config().CircuitBreakers
 	limit := limits.MaxRetries
 	if b := limits.RetryBudget; b != nil {
-		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingActive.Load(), 0)
+		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingRequestsActive.Load(), 0)
 		limit = max(uint32(min(float64(active)*b.Percent/100, noBreakerLimit)), b.MinConcurrency)
 	}
 	if !incrementWithinLimit(&c.Stats.RetriesActive, limit) {
@@ -92,7 +92,7 @@ func (c *Cluster) TryBeginRetry() bool {
 func (c *Cluster) EndRetry() { c.Stats.RetriesActive.Add(-1) }
 
 // errConnLimit means that the cluster has reached max_connections.
-var errConnLimit = errors.New("max_connections reached")
+var errMaxConnectionsReached = errors.New("max_connections reached")
 
 // reserveConnection counts a connection to h that is about to be dialed. It
 // returns false if the cluster has reached max_connections. As in Envoy, a host
@@ -136,11 +136,11 @@ const pendingPollInterval = 100 * time.Millisecond
 func (c *Cluster) waitForConnection(
 	ctx context.Context, h *Host, try func() (StreamLease, error),
 ) (StreamLease, error) {
-	if !incrementWithinLimit(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
-		c.Stats.Overflows.Add(1)
+	if !incrementWithinLimit(&c.Stats.PendingRequestsActive, c.Config().CircuitBreakers.MaxPending) {
+		c.Stats.RequestOverflows.Add(1)
 		return StreamLease{}, ErrCircuitBreakerOverflow
 	}
-	defer c.Stats.PendingActive.Add(-1)
+	defer c.Stats.PendingRequestsActive.Add(-1)
 	w := &pendingRequest{host: h, ready: make(chan struct{}, 1)}
 	q := &c.pendingRequests
 	q.mu.Lock()
@@ -162,7 +162,7 @@ func (c *Cluster) waitForConnection(
 	for {
 		// Try before waiting, because capacity may have been freed before the
 		// request was queued. Later changes signal w.ready.
-		if l, err := try(); !errors.Is(err, errConnLimit) {
+		if l, err := try(); !errors.Is(err, errMaxConnectionsReached) {
 			return l, err
 		}
 		select {
@@ -183,7 +183,7 @@ func (c *Cluster) waitForConnection(
 // at h. If no request is pending, it costs only an atomic load. No wakeup is
 // lost, because a waiter increments PendingActive before it retries.
 func (c *Cluster) wakePendingRequest(h *Host) {
-	if c.Stats.PendingActive.Load() > 0 {
+	if c.Stats.PendingRequestsActive.Load() > 0 {
 		c.pendingRequests.wakeOne(h)
 	}
 }

@@ -23,8 +23,8 @@ func TestMaxRequests(t *testing.T) {
 	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
 		t.Error("not two of three")
 	}
-	if c.Stats.Overflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlight() != 1 {
-		t.Errorf("%d overflows, %d active", c.Stats.Overflows.Load(), c.Stats.RequestsActive.Load())
+	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlight() != 1 {
+		t.Errorf("%d overflows, %d active", c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
 	}
 	b.EndRequest()
 	if !a.TryBeginRequest() {
@@ -129,9 +129,9 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	return l.Addr().String(), peakConns
 }
 
-func sendGet(h *Host) error { return sendGetWithBinding(h, nil) }
+func sendGet(h *Host) error { return sendGetWithConnBinding(h, nil) }
 
-func sendGetWithBinding(h *Host, b *ConnBinding) error {
+func sendGetWithConnBinding(h *Host, b *ConnBinding) error {
 	l, ok := h.TryAcquire(message.HTTP11, b)
 	if !ok {
 		var err error
@@ -179,8 +179,8 @@ func TestMaxConnections(t *testing.T) {
 		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(),
 			c.Stats.ConnectionsTotal.Load())
 	}
-	if c.Stats.PendingActive.Load() != 0 || c.Stats.Overflows.Load() != 0 {
-		t.Errorf("pending %d, overflows %d", c.Stats.PendingActive.Load(), c.Stats.Overflows.Load())
+	if c.Stats.PendingRequestsActive.Load() != 0 || c.Stats.RequestOverflows.Load() != 0 {
+		t.Errorf("pending %d, overflows %d", c.Stats.PendingRequestsActive.Load(), c.Stats.RequestOverflows.Load())
 	}
 }
 
@@ -196,11 +196,11 @@ func TestMaxPendingRequests(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
 	go func() { _, err := h.Acquire(ctx, message.HTTP11, nil); waiting <- err }()
-	for c.Stats.PendingActive.Load() == 0 {
+	for c.Stats.PendingRequestsActive.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	if _, err := h.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
-		c.Stats.Overflows.Load() != 1 {
+		c.Stats.RequestOverflows.Load() != 1 {
 		t.Errorf("a second one that waits: %v", err)
 	}
 	gone := errors.New("the client has gone")

@@ -67,7 +67,7 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
 		if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
-			f.cluster.Stats.NoneHealthy.Load() != 1 {
+			f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
 			f.t.Errorf("or picked: %v", err)
 		}
 	})
@@ -179,7 +179,7 @@ func TestClusterLeaseAccounting(t *testing.T) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
 			if err != nil || h.InFlight() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
-				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.inLivenessCheck.Load() {
+				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessCheckRegistered.Load() {
 				f.t.Fatalf("%v, %d active", err, h.InFlight())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
@@ -259,7 +259,7 @@ func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 		withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.RoundRobin}, Outlier: ejects},
 			func(p *fakePods, c *Cluster) {
 				for _, h := range c.Hosts()[1:] {
-					p.setMode(h, podDead)
+					p.setBehavior(h, podDead)
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
 					!c.Hosts()[1].IsAvoidedByLB() {
@@ -419,7 +419,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 		t.Error("a retry without any request")
 	}
 	c.Stats.RequestsActive.Add(60)
-	c.Stats.PendingActive.Add(40)
+	c.Stats.PendingRequestsActive.Add(40)
 	for c.TryBeginRetry() {
 	}
 	if n := c.Stats.RetriesActive.Load(); n != 100 {

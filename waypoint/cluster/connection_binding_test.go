@@ -163,8 +163,8 @@ func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
-		for port := range uint16(maxIdleBoundConns + 50) {
-			if err := sendGetWithBinding(h,
+		for port := range uint16(maxIdleRestrictedConns + 50) {
+			if err := sendGetWithConnBinding(h,
 				c.BindingForSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
@@ -172,8 +172,9 @@ func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 		h.mu.Lock()
 		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleBoundConns {
-			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n, maxIdleBoundConns)
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleRestrictedConns {
+			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n,
+				maxIdleRestrictedConns)
 		}
 	}
 }

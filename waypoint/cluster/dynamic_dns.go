@@ -116,7 +116,7 @@ func (e *dnsCacheEntry) hostOrError() (*Host, error) {
 		return nil, &DNSNameError{Name: e.hostname, Err: e.err}
 	}
 	if e.Ejected() {
-		e.cluster.Stats.NoneHealthy.Add(1)
+		e.cluster.Stats.NoHealthyHostErrors.Add(1)
 		return nil, ErrNoHealthyHost
 	}
 	return e.Host, nil

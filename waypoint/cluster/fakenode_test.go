@@ -45,8 +45,8 @@ type fakeNode struct {
 // A podTunnel is a tunnel to a pod, as seen by the fakeNode.
 type podTunnel struct {
 	message.Conn
-	request   message.Head // the CONNECT request
-	endReason string       // how and when; empty while open
+	request          message.Head // the CONNECT request
+	closeDescription string       // how and when; empty while open
 }
 
 var unlimitedBreakers = compiled.CircuitBreakers{
@@ -99,10 +99,10 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 			}
 			f.mu.Unlock()
 			time.Sleep(time.Minute)
-			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 ||
+			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingRequestsActive.Load() != 0 ||
 				f.cluster.activeDials.Load() != 0 {
 				t.Errorf("when all is over: %d connections, %d wait, %d connect", s.ConnectionsActive.Load(),
-					s.PendingActive.Load(), f.cluster.activeDials.Load())
+					s.PendingRequestsActive.Load(), f.cluster.activeDials.Load())
 			}
 		}()
 		do(f, first)
@@ -162,7 +162,7 @@ func (f *fakeNode) acceptTunnel(s *h2.Stream) {
 		how = "reset"
 	}
 	f.mu.Lock()
-	v.endReason = fmt.Sprint(how, " at ", time.Since(f.startTime))
+	v.closeDescription = fmt.Sprint(how, " at ", time.Since(f.startTime))
 	f.mu.Unlock()
 	_ = v.Close()
 }
@@ -263,7 +263,7 @@ func (f *fakeNode) checkConnectionStates(h *Host, want ...string) {
 	defer f.mu.Unlock()
 	got, open := []string{}, int64(0)
 	for _, v := range f.tunnels {
-		if got = append(got, v.endReason); v.endReason == "" {
+		if got = append(got, v.closeDescription); v.closeDescription == "" {
 			got[len(got)-1] = "open"
 			open++
 		}

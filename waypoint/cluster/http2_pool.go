@@ -46,9 +46,9 @@ type poolConn struct {
 	*h2.Conn
 	streamsOpened uint32 // total since the connection was dialed
 	cfg           poolConfig
-	resets        streamResetTracker
+	resetTracker  streamResetTracker
 	pingState     pingState
-	telemetryLink *telemetry.UpstreamConn
+	connTelemetry *telemetry.UpstreamConn
 }
 
 // maxExcessResets is the number by which reset streams may exceed completed
@@ -67,7 +67,7 @@ const maxExcessResets = 200
 type streamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	excessResets                   int64
-	retired                        bool // exceeded maxExcessResets; now draining
+	exceededResetLimit             bool // exceeded maxExcessResets; now draining
 }
 
 // updateAndCheckLimit records the new totals of reset and completed streams,
@@ -81,17 +81,17 @@ func (w *streamResetTracker) updateAndCheckLimit(resets, completed int64) bool {
 // retireIfTooManyResets reports whether the connection has had too many resets
 // and, if so, starts draining it. active is its number of open streams.
 func (c *poolConn) retireIfTooManyResets(active int) bool {
-	if c.resets.retired {
+	if c.resetTracker.exceededResetLimit {
 		return true
 	}
 	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
-	if c.resets.updateAndCheckLimit(resets, max(ended, resets)-resets) {
-		c.resets.retired = true
+	if c.resetTracker.updateAndCheckLimit(resets, max(ended, resets)-resets) {
+		c.resetTracker.exceededResetLimit = true
 		// Shutdown removes the connection from the pool, whose lock is held
 		// here.
 		go c.Shutdown(drainGracePeriod)
 	}
-	return c.resets.retired
+	return c.resetTracker.exceededResetLimit
 }
 
 // reachedMaxRequests reports whether the connection has carried the maximum
@@ -122,7 +122,7 @@ type poolConfig struct {
 	maxAge        time.Duration // 0 means no limit
 	onClose       func()
 	// nil if no telemetry link is needed.
-	newTelemetryLink func(message.Conn) *telemetry.UpstreamConn
+	newConnTelemetry func(message.Conn) *telemetry.UpstreamConn
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
@@ -157,7 +157,7 @@ func (g *connGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) 
 			continue
 		}
 		if s, err := c.openStream(); err == nil {
-			return s, c.telemetryLink
+			return s, c.connTelemetry
 		}
 	}
 	return nil, nil
@@ -236,7 +236,7 @@ func (p *HTTP2Pool) openStream(
 		if err != nil {
 			return nil, nil, err
 		}
-		return s, c.telemetryLink, nil
+		return s, c.connTelemetry, nil
 	}
 }
 
@@ -272,8 +272,8 @@ func (p *HTTP2Pool) connect(
 	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
 	o.IdleTimeout, o.MaxAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
 	c := &poolConn{cfg: cfg}
-	if cfg.newTelemetryLink != nil {
-		c.telemetryLink = cfg.newTelemetryLink(conn)
+	if cfg.newConnTelemetry != nil {
+		c.connTelemetry = cfg.newConnTelemetry(conn)
 	}
 	o.OnGoAway = func(*h2.Conn) { p.removeConn(key, c) }
 	c.Conn = h2.NewClient(conn, o)
@@ -373,7 +373,7 @@ var errPingTimeout = errors.New("peer did not respond to PING")
 
 // pingGroup sends a PING on each connection for key that has none outstanding.
 // It reports whether all of these connections are already known to be stalled.
-func (p *HTTP2Pool) pingGroup(key string) (stalled bool) {
+func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.connGroups[key]

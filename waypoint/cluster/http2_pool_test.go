@@ -215,7 +215,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropping.Store(!responds)
-			if p.pingGroup("other") || p.isGroupStalled("other") || p.pingGroup(key) || p.pingGroup(key) ||
+			if p.pingConnGroup("other") || p.isGroupStalled("other") || p.pingConnGroup(key) || p.pingConnGroup(key) ||
 				len(p.pingedConns) != 1 {
 				f.t.Errorf("silent before it was waited for; %d are asked", len(p.pingedConns))
 			}
@@ -225,7 +225,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			if advanceTicks(1); p.isGroupStalled(key) == responds {
 				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
 			}
-			if !responds && !p.pingGroup(key) {
+			if !responds && !p.pingConnGroup(key) {
 				f.t.Error("asked again, it is not known to be silent")
 			}
 			advanceTicks(pingTimeoutTicks - ticksPerSecond)

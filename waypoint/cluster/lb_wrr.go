@@ -36,9 +36,9 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	}
 	if w := weightFromReport(r, cfg); err == nil && w > 0 {
 		now := time.Now().UnixNano()
-		h.reportedLoad.weight.Store(w)
-		h.reportedLoad.lastReportAt.Store(now)
-		h.reportedLoad.firstReportAt.CompareAndSwap(0, now)
+		h.loadReportWeight.weight.Store(w)
+		h.loadReportWeight.lastReportAt.Store(now)
+		h.loadReportWeight.firstReportAt.CompareAndSwap(0, now)
 	}
 	return true
 }
@@ -116,7 +116,7 @@ func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
-		if w, ok := h.reportedLoad.validWeight(now, cfg); ok {
+		if w, ok := h.loadReportWeight.validWeight(now, cfg); ok {
 			all[i] = w
 			known = append(known, w)
 		}

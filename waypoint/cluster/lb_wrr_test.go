@@ -65,7 +65,7 @@ func TestLoadReportFormats(t *testing.T) {
 		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
 			t.Errorf("%s: %s: not seen", c.name, c.value)
 		}
-		if got := h.reportedLoad.weight.Load(); got != c.want {
+		if got := h.loadReportWeight.weight.Load(); got != c.want {
 			t.Errorf("%s: %s: weight %d, want %d", c.name, c.value, got, c.want)
 		}
 	}

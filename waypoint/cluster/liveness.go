@@ -58,9 +58,9 @@ type livenessState struct {
 	liveness    atomic.Int32
 	avoidedByLB atomic.Bool // changed while holding Cluster.mu
 
-	dials            dialTracker
+	pendingDials     dialTracker
 	connectSucceeded atomic.Bool         // a dial succeeded since the last tick
-	observation      livenessObservation // used only by the liveness check
+	tickHistory      livenessObservation // used only by the liveness check
 	// probe is used only by the liveness check, except for its atomic fields.
 	probe recoveryProbe
 }

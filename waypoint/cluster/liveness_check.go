@@ -55,13 +55,13 @@ type livenessChecker struct {
 // startLivenessCheck registers c with the liveness check, which then visits it
 // until it is idle and all its hosts are responsive.
 func (c *Cluster) startLivenessCheck() {
-	if c.inLivenessCheck.Load() { // fast path for nearly all requests
+	if c.livenessCheckRegistered.Load() { // fast path for nearly all requests
 		return
 	}
 	r := &c.manager.livenessChecker
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.inLivenessCheck.Swap(true) {
+	if c.livenessCheckRegistered.Swap(true) {
 		return
 	}
 	r.clusters = append(r.clusters, c)
@@ -88,7 +88,7 @@ func (m *Manager) checkLiveness() {
 			busy = append(busy, c)
 			continue
 		}
-		c.inLivenessCheck.Store(false)
+		c.livenessCheckRegistered.Store(false)
 		// A request may have started since the check above. Any later request
 		// sees that inLivenessCheck is false.
 		if c.isBusy() {
@@ -124,7 +124,7 @@ type livenessObservation struct {
 	startedRequestsByTick  [ticksPerSecond + 1]uint64 // started count per tick, latest first
 	initialized            bool                       // at least one tick has run
 	requestsAtLastResponse uint64                     // the Host's value at the last tick
-	justResponded          bool                       // responded between the last two ticks
+	respondedInLastTick    bool                       // responded between the last two ticks
 	ticksSinceResponse     int
 	// responseGraceTicks is the minimum ticksSinceResponse before the host can
 	// be marked as unresponsive. Zero means the default of one second.
@@ -133,7 +133,7 @@ type livenessObservation struct {
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	tunnelsStalled       bool // its tunnel connections ignore PINGs
+	tunnelConnsStalled   bool // its tunnel connections ignore PINGs
 	ticksWithoutResponse int  // ticks with requests but no response
 	// nextPingTick is the value of ticksWithoutResponse after which a PING is
 	// sent or its result is checked.
@@ -149,29 +149,29 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
-	was, active := c.livenessTotals, int64(0)
+	was, active := c.livenessRequestTotals, int64(0)
 	for _, h := range v.hosts {
-		e := &h.liveness.observation
+		e := &h.liveness.tickHistory
 		atLastResponse := h.requestsAtLastResponse.Load()
 		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.justResponded = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.justResponded {
+		if e.respondedInLastTick = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.respondedInLastTick {
 			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
 			e.countsBeforeLastResponse.own, e.countsBeforeLastResponse.all = e.requestCounts, was.requestCounts
 			e.countsBeforeLastResponse.activeElsewhere = was.active - e.activeRequests
 		}
 		more := now.sub(e.requestCounts)
-		c.livenessTotals.startedRequests += more.startedRequests
-		c.livenessTotals.respondedRequests += more.respondedRequests
+		c.livenessRequestTotals.startedRequests += more.startedRequests
+		c.livenessRequestTotals.respondedRequests += more.respondedRequests
 		e.requestCounts, e.activeRequests = now, h.InFlight()
 		active += e.activeRequests
 		copy(e.startedRequestsByTick[1:], e.startedRequestsByTick[:])
 		e.startedRequestsByTick[0] = now.startedRequests
 	}
-	c.livenessTotals.active = active
-	if c.livenessTotals.ticks++; c.livenessTotals.ticks%ticksPerMinute == 0 {
+	c.livenessRequestTotals.active = active
+	if c.livenessRequestTotals.ticks++; c.livenessRequestTotals.ticks%ticksPerMinute == 0 {
 		c.halveGracePeriods(v)
 	}
 	var changes []livenessChange
@@ -184,9 +184,9 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	for _, h := range v.hosts {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
-			s.dials.cancelAll(ErrHostUnreachable)
-		case s.observation.tunnelsStalled:
-			s.dials.cancelAll(errTunnelStalled)
+			s.pendingDials.cancelAll(ErrHostUnreachable)
+		case s.tickHistory.tunnelConnsStalled:
+			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
 	}
@@ -201,7 +201,7 @@ func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 		c.dialGraceTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.observation.responseGraceTicks /= 2
+		h.liveness.tickHistory.responseGraceTicks /= 2
 	}
 }
 
@@ -210,13 +210,13 @@ func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
 	dialGrace := max(int(c.dialGraceTicks.Load()), ticksPerSecond)
-	s.observation.tunnelsStalled = c.pingTunnelConns(h)
-	unreachable := s.dials.ageAttempts(dialGrace) || s.observation.tunnelsStalled
+	s.tickHistory.tunnelConnsStalled = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.ageAttempts(dialGrace) || s.tickHistory.tunnelConnsStalled
 	connected := s.connectSucceeded.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
 		return s.probe.stateAfterConnect
-	case was == Unreachable && s.observation.justResponded && s.probe.blockedByConnLimit.Load():
+	case was == Unreachable && s.tickHistory.respondedInLastTick && s.probe.blockedByConnLimit.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -225,9 +225,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 		return was
 	case unreachable:
 		return Unreachable
-	case was == Unresponsive && s.observation.justResponded:
+	case was == Unresponsive && s.tickHistory.respondedInLastTick:
 		// The host may always be this slow.
-		s.observation.responseGraceTicks = min(max(2*s.observation.responseGraceTicks, 2*ticksPerSecond),
+		s.tickHistory.responseGraceTicks = min(max(2*s.tickHistory.responseGraceTicks, 2*ticksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
@@ -243,12 +243,12 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 // isUnresponsive reports whether h has not responded to any request since its
 // last response, and this is too unlikely to be a coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
-	e := &h.liveness.observation
+	e := &h.liveness.tickHistory
 	old := e.startedRequestsByTick[ticksPerSecond] // only requests at least a second old
 	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.responseGraceTicks {
 		return false
 	}
-	all, own := c.livenessTotals.sub(e.countsBeforeLastResponse.all),
+	all, own := c.livenessRequestTotals.sub(e.countsBeforeLastResponse.all),
 		e.requestCounts.sub(e.countsBeforeLastResponse.own)
 	others := float64(all.startedRequests - own.startedRequests +
 		uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
@@ -261,7 +261,7 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 // connections are stalled. The interval between PINGs grows to a minute,
 // because sessions and streams may legitimately be idle for hours.
 func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
-	e := &h.liveness.observation
+	e := &h.liveness.tickHistory
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
 	if e.startedRequestsByTick[1] <= e.requestsAtLastResponse {
@@ -275,7 +275,7 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	}
 	if e.pingSent = !e.pingSent; e.pingSent {
 		e.nextPingTick = e.ticksWithoutResponse + ticksPerSecond
-		return c.manager.tunnelPool.pingGroup(poolKeyForHops(hops[:len(hops)-1]))
+		return c.manager.tunnelPool.pingConnGroup(poolKeyForHops(hops[:len(hops)-1]))
 	}
 	e.nextPingTick = e.ticksWithoutResponse + min(max(2*e.ticksWithoutResponse, 5*ticksPerSecond), ticksPerMinute)
 	return c.manager.tunnelPool.isGroupStalled(poolKeyForHops(hops[:len(hops)-1]))

@@ -33,16 +33,16 @@ const (
 // fakePods is a dialer for in-memory endpoints whose behavior the test
 // controls.
 type fakePods struct {
-	modes         map[string]*atomic.Int32
-	dialCounts    map[string]*atomic.Int32
-	responseDelay func(path string) time.Duration // nil means one millisecond
+	behaviorsByAddr map[string]*atomic.Int32
+	dialCounts      map[string]*atomic.Int32
+	responseDelay   func(path string) time.Duration // nil means one millisecond
 }
 
-func (p *fakePods) setMode(h *Host, m fakePodBehavior) { p.modes[h.Key].Store(int32(m)) }
+func (p *fakePods) setBehavior(h *Host, m fakePodBehavior) { p.behaviorsByAddr[h.Key].Store(int32(m)) }
 
 func (p *fakePods) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	p.dialCounts[address].Add(1)
-	for p.modes[address].Load() == int32(podDead) {
+	for p.behaviorsByAddr[address].Load() == int32(podDead) {
 		select { // simulate SYN retransmission
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -66,7 +66,7 @@ func (p *fakePods) serve(address string, c net.Conn) {
 			took = p.responseDelay(q.URL.Path)
 		}
 		time.Sleep(took)
-		for p.modes[address].Load() != int32(podHealthy) {
+		for p.behaviorsByAddr[address].Load() != int32(podHealthy) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if _, err := c.Write([]byte("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")); err != nil {
@@ -79,20 +79,20 @@ func (p *fakePods) serve(address string, c net.Conn) {
 func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
-		p := &fakePods{modes: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
+		p := &fakePods{behaviorsByAddr: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
 			MaxConnections: noBreakerLimit, MaxPending: noBreakerLimit, MaxRequests: noBreakerLimit,
 			MaxRetries: noBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
-			p.modes[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
+			p.behaviorsByAddr[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
 		}
 		m := NewManager(Options{Dialer: p})
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 		f(p, m.Get("c"))
 		for _, h := range m.Get("c").Hosts() {
-			p.setMode(h, podHealthy)
+			p.setBehavior(h, podHealthy)
 		}
 		time.Sleep(time.Minute)
 		m.Close()
@@ -173,7 +173,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
 				hosts := c.Hosts()[:len(modes)]
 				for i, h := range hosts {
-					p.setMode(h, modes[i])
+					p.setBehavior(h, modes[i])
 				}
 				begin := time.Now()
 				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
@@ -193,7 +193,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 					if n := served[h] + int(p.dialCounts[h.Key].Load()); n > 10 {
 						t.Errorf("%s was asked %d times in half a minute", h.Key, n)
 					}
-					p.setMode(h, podHealthy)
+					p.setBehavior(h, podHealthy)
 				}
 				generateLoad(c, 10*time.Second, 10*time.Millisecond, "/")
 				if served, slow = generateLoad(c, 5*time.Second, 5*time.Millisecond, "/"); slow > 0 {
@@ -215,7 +215,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 func TestPendingDialMovesToAnotherHost(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts()[:3] {
-			p.setMode(h, podDead)
+			p.setBehavior(h, podDead)
 		}
 		start := time.Now()
 		for range 20 {
@@ -269,7 +269,7 @@ func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.Random}}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts() {
-			p.setMode(h, podDead)
+			p.setBehavior(h, podDead)
 		}
 		go generateLoad(c, 5*time.Second, 100*time.Millisecond, "/")
 		time.Sleep(5 * time.Second)
@@ -291,7 +291,7 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts() {
-			p.setMode(h, podDead)
+			p.setBehavior(h, podDead)
 		}
 		go generateLoad(c, 32*time.Second, 20*time.Millisecond, "/")
 		time.Sleep(30 * time.Second)
@@ -299,7 +299,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 			if h.Liveness() != Unreachable {
 				t.Errorf("%s: %v", h.Key, h.Liveness())
 			}
-			p.setMode(h, podHealthy)
+			p.setBehavior(h, podHealthy)
 		}
 		time.Sleep(2 * time.Second)
 		if got := pickFractionsByHost(t, c, 1000); len(got) != 4 {
@@ -325,7 +325,7 @@ func TestConfigLimitsAvoidedHosts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFakePods(t, &tt.cfg, func(p *fakePods, c *Cluster) {
 				for _, h := range c.Hosts()[:2] {
-					p.setMode(h, podDead)
+					p.setBehavior(h, podDead)
 				}
 				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
 				avoided := 0

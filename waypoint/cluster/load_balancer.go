@@ -78,7 +78,7 @@ func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 			h = c.pickNonEjectedHost(v, p, attempt)
 		}
 		if h == nil {
-			c.Stats.NoneHealthy.Add(1)
+			c.Stats.NoHealthyHostErrors.Add(1)
 			return nil, ErrNoHealthyHost
 		}
 		if attempt >= p.SkipAttempts || !slices.Contains(p.SkipHosts, h) {
@@ -90,7 +90,7 @@ func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, error) {
 	dst := p.OriginalDst
 	if !dst.IsValid() {
-		c.Stats.NoneHealthy.Add(1)
+		c.Stats.NoHealthyHostErrors.Add(1)
 		return nil, ErrNoHealthyHost
 	}
 	if h, ok := v.originalDstHosts.Load(dst); ok {
@@ -113,7 +113,7 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 // [0, 1). Each level receives as much of the remaining traffic as its health
 // allows. Levels whose bits are set in the mask skip are excluded, unless no
 // other level has capacity. It may return nil if no level has capacity.
-func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLevel {
+func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *priorityLevel {
 	if len(v.priorityLevels) == 1 {
 		return &v.priorityLevels[0]
 	}
@@ -121,20 +121,20 @@ func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLev
 	total := 0.0
 	n := min(len(v.priorityLevels), len(health))
 	for i := range n {
-		if skip&(1<<i) == 0 {
+		if skipMask&(1<<i) == 0 {
 			health[i] = v.priorityLevels[i].trafficCapacity
 			total += health[i]
 		}
 	}
-	if total == 0 && skip != 0 {
-		return v.choosePriority(draw, 0)
+	if total == 0 && skipMask != 0 {
+		return v.choosePriority(randomValue, 0)
 	}
 	if total == 0 {
 		return nil
 	}
 	// If the total capacity is below 1, scale the shares up so that every
 	// request is assigned a level.
-	x := draw * min(1, total)
+	x := randomValue * min(1, total)
 	for i := range n {
 		if x < health[i] {
 			return &v.priorityLevels[i]

@@ -62,7 +62,7 @@ func TestPriorityTrafficShares(t *testing.T) {
 					none++
 				}
 			}
-			if fmt.Sprint(got) != c.want || cluster.Stats.NoneHealthy.Load() != none {
+			if fmt.Sprint(got) != c.want || cluster.Stats.NoHealthyHostErrors.Load() != none {
 				t.Errorf("%+v: %v", c, got)
 			}
 		}
@@ -268,7 +268,7 @@ func TestComputeLoadWeights(t *testing.T) {
 	} {
 		hosts := newWeightedHostSet(c.weights...).hosts
 		for i, w := range c.weights {
-			if l := &hosts[i].reportedLoad; w > 0 {
+			if l := &hosts[i].loadReportWeight; w > 0 {
 				l.weight.Store(w)
 				l.firstReportAt.Store(100)
 				l.lastReportAt.Store(100)

@@ -158,9 +158,9 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
-			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.inLivenessCheck.Load() {
+			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.livenessCheckRegistered.Load() {
 				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(),
-					w.inLivenessCheck.Load())
+					w.livenessCheckRegistered.Load())
 			}
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.controlledHost.Connect(context.Background(), nil)
@@ -426,8 +426,8 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
 		if synctest.Wait(); h.Liveness() != Unreachable || h.IsAvoidedByLB() ||
-			f.tunnels[0].endReason != "closed at 1.25s" {
-			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].endReason)
+			f.tunnels[0].closeDescription != "closed at 1.25s" {
+			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeDescription)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func (c *compiledChain) warmingDeadline() time.Time {
 // updateWarming records the listener's warming chains in p, and ends the waits
 // that have timed out.
 func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Config) {
-	for _, ch := range ls.faultyChains {
+	for _, ch := range ls.chainsWithProblems {
 		if ch.warming == nil {
 			continue
 		}

@@ -26,7 +26,7 @@ type compileCache struct {
 	internalClusters map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
 	clustersAwaitingSecrets map[string]bool
-	faultyClusters          map[string]bool // clusters with faults to report
+	clustersWithProblems    map[string]bool // clusters with faults to report
 	// Number of clusters using each secret.
 	secretRefCounts map[SecretRef]int
 
@@ -41,7 +41,7 @@ func newCompileCache() compileCache {
 	return compileCache{
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
 		internalClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
-		faultyClusters: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
+		clustersWithProblems: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
 		clustersByEDSName: map[string][]string{}, edsNameWasUsed: map[string]bool{},
 	}
 }
@@ -70,7 +70,7 @@ type compileInputs struct {
 type resourceLookup struct {
 	typeURL, name string
 	exists        bool
-	raw           []byte
+	resourceBytes []byte
 }
 
 // A listenerLookup records the result of looking up an internal listener by
@@ -121,10 +121,10 @@ func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
 		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
-		if exists != prev.exists || !equalBytes(r.Raw, prev.raw) {
+		if exists != prev.exists || !equalBytes(r.Raw, prev.resourceBytes) {
 			return false
 		}
-		prev.raw = r.Raw
+		prev.resourceBytes = r.Raw
 	}
 	return !slices.ContainsFunc(inputs.pendingFilterResources, func(p *filter.Pending) bool { return p.IsDone() }) &&
 		g.listenerTargetsUnchanged(inputs)
@@ -204,7 +204,7 @@ func (m *compileCache) removeCluster(name string) {
 	delete(m.clusters, name)
 	delete(m.clustersAwaitingSecrets, name)
 	delete(m.internalClusters, name)
-	delete(m.faultyClusters, name)
+	delete(m.clustersWithProblems, name)
 	for _, s := range old.base.secrets {
 		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
 			delete(m.secretRefCounts, s)

@@ -50,7 +50,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		for _, x := range []*Report{ra, rb} {
 			if x.FieldCountsByClass != rc.FieldCountsByClass ||
 				!reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) ||
-				!reflect.DeepEqual(x.FailedParts, rc.FailedParts) || !reflect.DeepEqual(x.Notes, rc.Notes) {
+				!reflect.DeepEqual(x.FailClosedResources, rc.FailClosedResources) ||
+				!reflect.DeepEqual(x.Notes, rc.Notes) {
 				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name,
 					firstDifference(dumpReport(rc), dumpReport(x)))
 			}
@@ -68,12 +69,12 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.FieldCountsByClass, want.UnsupportedFields = supportClassCounts{},
+	want.FieldCountsByClass, want.UnsupportedFields = fieldSupportCounts{},
 		slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
 			func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
 	if got := c.FaultReport(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
 		!slices.Equal(got.UnappliedResources, want.UnappliedResources) ||
-		!slices.Equal(got.FailedParts, want.FailedParts) ||
+		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {
 		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)
 	}

@@ -60,7 +60,7 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 type Compiler struct {
 	compileCache
 	opt          Options
-	fieldCounter *fieldCounter
+	fieldCounter *xdsFieldCounter
 	cycles       routingCycleState
 	latestConfig *compiled.Config
 	// report and faultReport describe the latest Config. They are computed on

@@ -26,11 +26,11 @@ type compiledChain struct {
 	// The first fields are read for each of up to 10,000 chains on every push,
 	// so they are kept adjacent.
 
-	listener  *compiledListener // the newest listener that contains the chain
-	raw       []byte
-	inputs    compileInputs // the ECDS and RDS resources it uses
-	result    *compiled.Chain
-	hasFaults bool // see [resourcePartStatus.hasFaults]
+	listener    *compiledListener // the newest listener that contains the chain
+	raw         []byte
+	inputs      compileInputs // the ECDS and RDS resources it uses
+	result      *compiled.Chain
+	hasProblems bool // see [resourcePartStatus.hasFaults]
 
 	name             string
 	tls              *compiled.ServerTLS

@@ -8,7 +8,7 @@ import (
 
 func TestSamplesCompileCompletely(t *testing.T) {
 	p, rep := New(fakeOptions()).Compile(loadSampleResources(t))
-	for _, r := range rep.FailedParts {
+	for _, r := range rep.FailClosedResources {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
 	for _, e := range rep.UnsupportedFields {

@@ -44,7 +44,7 @@ func (g *resourceGraph) finishChain(ch, last *compiledChain) {
 		}
 		ch.everServed = last.everServed || errors.Join(last.result.ConfigErr, last.routeErr) == nil
 	}
-	ch.hasFaults = ch.status("").hasFaults()
+	ch.hasProblems = ch.status("").hasProblems()
 	if g.opt.WarmChains {
 		startWarming(ch, last)
 	}

@@ -155,7 +155,7 @@ func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyL
 }
 
 func (c *Checker) isValidAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &validator{needsWalkByType: c.needsWalkByType}
+	v := &validator{hasAnyOrRegexByType: c.hasAnyOrRegexByType}
 	v.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
 		h := c.hash(hashKindEndpoint, s.digest[:])

@@ -122,9 +122,10 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 				firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
 		if report.FieldCountsByClass != wantReport.FieldCountsByClass ||
-			fmt.Sprint(report.FailedParts) != fmt.Sprint(wantReport.FailedParts) {
-			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountsByClass, report.FailedParts,
-				wantReport.FieldCountsByClass, wantReport.FailedParts)
+			fmt.Sprint(report.FailClosedResources) != fmt.Sprint(wantReport.FailClosedResources) {
+			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountsByClass,
+				report.FailClosedResources,
+				wantReport.FieldCountsByClass, wantReport.FailClosedResources)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 					}
 					received := want[name]
 					if seed%2 == 1 && typeURL == TypeListener {
-						received = splitIntoFields(received, shared)
+						received = splitIntoRawFields(received, shared)
 					}
 					accepted, problems := check.Accept(typeURL, name, received, set[name])
 					accepted.Raw = want[name].Raw // for the comparisons in this test

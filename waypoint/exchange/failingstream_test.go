@@ -12,7 +12,7 @@ import (
 // although no reset has been reported yet.
 type failingStream struct {
 	*h2.Stream
-	d *scriptedDialogue
+	d *stepScriptRunner
 }
 
 func (s failingStream) failOrRun(operation string, do func() error) error {

@@ -67,7 +67,7 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 //
 // The -update flag rewrites the lines that start with "<", "=" and "~". Time is
 // simulated.
-func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runScenario) }
+func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
 
 // runScriptFiles calls the function play for each section of the script files
 // that match pattern, and verifies that its output equals the section.
@@ -102,7 +102,7 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 }
 
 // runScenario runs one section, and returns it with the actual result lines.
-func runScenario(t *testing.T, section string) string {
+func runHTTP1Script(t *testing.T, section string) string {
 	w := newTestEnv(t)
 	var out strings.Builder
 	var requests []string
@@ -145,7 +145,7 @@ func (w *testEnv) applyConfigLine(word, rest string) bool {
 		w.virtualHostJSON = "," + bare
 	case "chain", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
-		scenarioSettings[word+" "+name](w, value)
+		scriptSettings[word+" "+name](w, value)
 	case "shows":
 		w.shownHeaders = strings.Fields(rest)
 	case "filter":

@@ -195,7 +195,7 @@ func statusForbidsBody(status int) bool {
 // can be closed after the response; see [h1.ServerStream].
 type http1Stream interface {
 	CloseAfter()
-	HangUp()
+	HalfCloseAfterResponse()
 }
 
 // failClosed rejects the request with a 500 because its configuration is

@@ -405,7 +405,7 @@ func (b *requestBody) stopBackgroundCopy() {
 		return
 	}
 	if c, ok := e.downstream.(http1Stream); ok && e.phase == phaseComplete {
-		c.HangUp()
+		c.HalfCloseAfterResponse()
 	}
 	switch {
 	case e.phase != phaseComplete && e.hasClientAborted():

@@ -118,7 +118,7 @@ func TestBodyWriteErrorOmitsEnd(t *testing.T) {
 // filter fails on it, and that the upstream stream is reset.
 func TestBodyFilterErrorResetsUpstream(t *testing.T) {
 	e := newExchangeWithBody("bad")
-	e.AddBodyFilter(requestBodyFailer{})
+	e.AddBodyFilter(failingRequestBodyFilter{})
 	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.body.errorReply.Load() == nil {
 		t.Errorf("the endpoint gets %s, the client %v", got, e.body.errorReply.Load())
 	}

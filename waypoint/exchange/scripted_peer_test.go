@@ -18,7 +18,7 @@ import (
 
 // A testPeer is a client or an endpoint in a dialogue. It sends the data that
 // the script specifies, and records the data that it receives.
-type testPeer struct {
+type scriptedPeer struct {
 	name      string
 	startTime time.Time    // start of the dialogue
 	tunnel    message.Conn // carries HTTP/1.1 or the HTTP/2 connection
@@ -44,7 +44,7 @@ func truncatedElapsed(began time.Time) time.Duration {
 	return time.Since(began).Truncate(100 * time.Millisecond)
 }
 
-func (p *testPeer) recordEvent(text string, bytes bool) {
+func (p *scriptedPeer) recordEvent(text string, bytes bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := truncatedElapsed(p.startTime)
@@ -55,7 +55,7 @@ func (p *testPeer) recordEvent(text string, bytes bool) {
 	p.events = append(p.events, peerEvent{at, text, bytes})
 }
 
-func (p *testPeer) recordReset(resetErr *message.ResetError) {
+func (p *scriptedPeer) recordReset(resetErr *message.ResetError) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.resetEvent = &peerEvent{at: truncatedElapsed(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String()}
@@ -70,7 +70,7 @@ var commonHeadersPattern = regexp.MustCompile(
 	`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
 
 // takeEvents returns the events that p has recorded since the last call.
-func (p *testPeer) takeEvents() (events []peerEvent) {
+func (p *scriptedPeer) takeEvents() (events []peerEvent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {
@@ -103,7 +103,7 @@ func abbreviateRepeatedChars(s string) string {
 
 // recordBody records the bytes from a reader until it fails. It reports whether
 // the reader ended with io.EOF.
-func (p *testPeer) recordBody(from io.Reader) bool {
+func (p *scriptedPeer) recordBody(from io.Reader) bool {
 	for buf := make([]byte, 16<<10); ; {
 		n, err := from.Read(buf)
 		if n > 0 {
@@ -115,14 +115,14 @@ func (p *testPeer) recordBody(from io.Reader) bool {
 	}
 }
 
-func (p *testPeer) receiveHTTP1() {
+func (p *scriptedPeer) receiveHTTP1() {
 	p.tunnel.OnReset(p.recordReset)
 	if p.recordBody(p.tunnel) {
 		p.recordEvent("the connection's end", false)
 	}
 }
 
-func (p *testPeer) receiveHTTP2() {
+func (p *scriptedPeer) receiveHTTP2() {
 	p.stream.OnReset(p.recordReset)
 	for h := (message.Head{Status: 100}); h.IsInformational(); {
 		end, err := p.stream.ReadHead(&h)
@@ -168,7 +168,7 @@ var repeatedCharPattern = regexp.MustCompile(`\w\*\d+`)
 
 // runCommand executes one dialogue line as p. It ignores write errors, because
 // they show up in the data that the other peers receive.
-func (p *testPeer) runCommand(line string) {
+func (p *scriptedPeer) runCommand(line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	text := repeatedCharPattern.ReplaceAllStringFunc(strings.ReplaceAll(rest, "|", "\r\n"), func(s string) string {
 		n, _ := strconv.Atoi(s[2:])
@@ -204,7 +204,7 @@ func (p *testPeer) runCommand(line string) {
 
 // sendHeaders sends request or response headers. The argument first is the
 // method or the status.
-func (p *testPeer) sendHeaders(first, rest string, fields header.Fields) {
+func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
 	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {
 		h.Method, h.Scheme, h.Authority, h.Path = first, "http", "a", strings.Fields(rest)[0]

@@ -42,9 +42,9 @@ func (e *exchange) recordRequest() {
 // recordResponseHeaders stores the size of the upstream response headers in the
 // telemetry record, along with their arrival time, which is the argument since.
 // The argument end is true if the response has no body.
-func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, end bool) {
+func (e *exchange) recordResponseHeaders(h *message.Head, arrivalTime time.Duration, end bool) {
 	r := &e.rec
-	r.Timing.UpstreamFirstRx = telemetry.At(since)
+	r.Timing.UpstreamFirstRx = telemetry.At(arrivalTime)
 	if end {
 		r.Timing.UpstreamLastRx = r.Timing.UpstreamFirstRx
 	}

@@ -118,7 +118,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 		timing.PoolReady = telemetry.At(a.elapsed())
 		if a.lease.IsNewConn {
 			timing.ConnectStart, timing.ConnectEnd = timing.PoolWait, timing.PoolReady
-			if a.lease.Link.TLS != nil {
+			if a.lease.ConnTelemetry.TLS != nil {
 				timing.HandshakeEnd = timing.ConnectEnd
 			}
 		}
@@ -127,7 +127,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
 		a.rec.Destination = a.env.LookupPeer(host.Endpoint(), peerInfo)
 	}
-	a.rec.Link = a.lease.Link
+	a.rec.Link = a.lease.ConnTelemetry
 	a.rec.UpstreamProtocol = telemetry.Protocol(a.lease.Stream.Version().String())
 	return nil
 }
@@ -236,7 +236,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 	}
 	f.host = h
 	switch {
-	case f.hasClass(classStream) && a.requestDuration() == 0:
+	case f.hasClass(classStreamLevel) && a.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
 	case f.hasClass(classTimeout):

@@ -15,7 +15,7 @@ type Budget interface {
 // budget. It is the size of one chunk of a streamed body, so that filters that
 // buffer nothing keep working while others have exhausted the budget. Load
 // shedding limits the number of such requests.
-const unreservedBytes = 32 << 10
+const unchargedReservationBytes = 32 << 10
 
 // A Reservation charges the memory [Budget] for a buffer that grows and shrinks
 // during a request. It is safe for concurrent use, so the goroutines that
@@ -48,7 +48,7 @@ func (r *Reservation) Grow(n int) bool {
 }
 
 func (r *Reservation) resize(n int) bool {
-	switch more := int64(max(n, unreservedBytes) - max(r.sizeBytes, unreservedBytes)); {
+	switch more := int64(max(n, unchargedReservationBytes) - max(r.sizeBytes, unchargedReservationBytes)); {
 	case more < 0:
 		r.budget.Release(-more)
 	case more > 0 && (r.closed || !r.budget.Hold(more)):

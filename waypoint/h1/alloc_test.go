@@ -24,7 +24,7 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 
 // An exchangeLoop proxies the same exchange repeatedly between a downstream and
 // an upstream connection.
-type exchangeLoop struct {
+type repeatedExchange struct {
 	server         *ServerConn
 	client         *ClientConn
 	downstreamConn *pollableConn
@@ -43,15 +43,15 @@ func (p *pollableConn) Readable() bool { return len(p.in) > 0 }
 // Write discards b, because the recorded output would grow without limit.
 func (p *pollableConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
 
-func newExchangeLoop() *exchangeLoop {
-	l := &exchangeLoop{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
+func newExchangeLoop() *repeatedExchange {
+	l := &repeatedExchange{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
 	l.server, l.client = newServerConn(l.downstreamConn, Options{}), NewClientConn(l.upstreamConn, Options{})
 	l.requestBytes = []byte(sampleRequest)
 	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
 	return l
 }
 
-func (l *exchangeLoop) runExchange(t testing.TB) {
+func (l *repeatedExchange) runExchange(t testing.TB) {
 	fail := func(err error) {
 		if err != nil {
 			t.Fatal(err)

@@ -44,7 +44,7 @@ func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 
 // growthNeeded returns how many additional bytes fill will allocate. It returns
 // 0 if there is space before or after the unread bytes.
-func (b *buffer) growthNeeded() int64 {
+func (b *buffer) growthBytesNeeded() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}

@@ -16,7 +16,7 @@ type bodyKind uint8
 const (
 	noBody          bodyKind = iota
 	fixedLengthBody          // Content-Length
-	chunked
+	chunkedBody
 	bodyUntilEOF     // the rest of the connection
 	upgradedRawBytes // the rest of the connection, not HTTP
 	discardedBody    // write side only: HEAD, 204 and 304
@@ -34,7 +34,7 @@ type framing struct {
 
 // A headerSummary accumulates the headers that determine framing and routing,
 // while the header lines are converted to [header.Fields].
-type headerSummary struct {
+type framingHeaders struct {
 	connectionOptions
 	hostCount, contentLengthCount, transferEncodingCount, upgradeCount int
 	host, contentLength, transferEncoding, upgrade                     string
@@ -47,7 +47,7 @@ type headerSummary struct {
 // with lower-case names, and returns the block as a string. The argument size
 // is the number of bytes that the request line or status line counts toward the
 // header size limit.
-func (c *headerSummary) parseHeaders(
+func (c *framingHeaders) parseHeaders(
 	b []byte, buf *buffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
 	original := ""
@@ -71,7 +71,7 @@ func (c *headerSummary) parseHeaders(
 // collectHeaders adds the header lines of text to f, except for
 // connection-specific headers. It rejects repeated headers that implementations
 // could interpret differently.
-func (c *headerSummary) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
+func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
 	for _, l := range lines {
 		name, value := text[l.nameStart:l.nameEnd], text[l.valueStart:l.valueEnd]
 		switch id := header.Lookup(name); id {
@@ -128,7 +128,7 @@ func (c *headerSummary) collectHeaders(text string, lines []headerLine, f *heade
 
 // bodyFraming determines how the body is delimited, using the rules that apply
 // to both requests and responses.
-func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
+func (c *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
 	case c.transferEncodingCount > 0 && c.contentLengthCount > 0:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
@@ -140,7 +140,7 @@ func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length in
 		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
 	case c.transferEncodingCount == 1:
-		return chunked, 0, nil
+		return chunkedBody, 0, nil
 	case c.contentLengthCount > 1:
 		// Even if they are equal, as in Envoy.
 		return 0, 0, badRequest("multiple Content-Length headers")

@@ -4,7 +4,7 @@ package h1
 
 import "syscall"
 
-// Poll always returns true, because this platform has no non-blocking check.
+// IsSocketReadable always returns true, because this platform has no non-blocking check.
 // Idle connections are therefore never reused, and each request opens a new
 // one. Waypoints run on Linux; see poll_unix.go.
-func Poll(syscall.Conn) bool { return true }
+func IsSocketReadable(syscall.Conn) bool { return true }

@@ -122,9 +122,9 @@ func (sc *scriptRunner) callServer(verb string) any {
 	case "close-after":
 		c.currentStream.CloseAfter()
 	case "hang-up":
-		c.currentStream.HangUp()
+		c.currentStream.HalfCloseAfterResponse()
 	case "turn-away":
-		c.currentStream.TurnAway()
+		c.currentStream.CloseForOverload()
 	case "take-over": // reuse the ServerConn for a new connection
 		c.Close()
 		c.Reset(nil, Options{}) // as when it is pooled

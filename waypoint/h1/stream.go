@@ -34,7 +34,7 @@ func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 	s.opts.Prefix = nil
 	s.conn, s.version = c, message.HTTP11
 	s.in.conn, s.in.opts = c, &s.opts
-	s.in.waiter, _ = c.(ReadWaiter)
+	s.in.readWaiter, _ = c.(ReadWaiter)
 	s.out.conn, s.out.opts = c, &s.opts
 	s.resetErr.Store(nil)
 	s.onReset, s.resetCallbackDone = nil, nil

@@ -36,7 +36,7 @@ const minZeroCopyBytes = defaultMaxFrameSize / 2
 
 // canReadDirect reports whether the reader is inside a large DATA frame whose
 // payload can be read directly into a stream's queue.
-func (c *Conn) canReadDirect() bool {
+func (c *Conn) canReadIntoStreamQueue() bool {
 	d := &c.reader.currentDataFrame
 	return c.bulkTransport != nil && d.large && d.stream != nil
 }
@@ -98,7 +98,7 @@ func (c *Conn) readDirectData() error {
 	if err == ErrNotReady { //nolint:errorlint // never wrapped
 		c.finishReadBatch()
 		space = c.directReadBuffer()
-		n, err = c.rw.Read(space)
+		n, err = c.transport.Read(space)
 	}
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))

@@ -59,7 +59,7 @@ func (c *Conn) applySetting(s setting) error {
 	o := &c.out
 	switch s.id {
 	case settingHeaderTableSize:
-		o.enc.setTableSize(s.value)
+		o.headerEncoder.setTableSize(s.value)
 	case settingEnablePush:
 		if s.value > 1 || c.isClient && s.value != 0 {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")

@@ -32,7 +32,7 @@ type frameReader struct {
 	settingsAcked     bool      // the peer acknowledged local SETTINGS
 	// earlyRejectCount counts streams that were rejected before the peer
 	// acknowledged the stream limit.
-	earlyRejectCount int
+	rejectsBeforeSettingsAck int
 	// lastEarlyRejectID is the ID of the last stream counted in
 	// earlyRejectCount.
 	lastEarlyRejectID uint32
@@ -106,7 +106,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 			// such frame.
 			buf = append(make([]byte, 0, need), rest...)[:need]
 		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
-			!c.canReadDirect():
+			!c.canReadIntoStreamQueue():
 			large = readBufferPool.Get().(*readBuffer)
 			smallReads = 0
 			copy(large[:], rest)
@@ -136,7 +136,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 // blocking again. The header may be a whole frame, such as the empty DATA frame
 // that ends a stream, and the peer may have nothing more to send.
 func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
-	if buffered == 0 && c.canReadDirect() {
+	if buffered == 0 && c.canReadIntoStreamQueue() {
 		if n, err = c.readDirectFrames(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
@@ -146,7 +146,7 @@ func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
 			buf = buf[:frameHeaderLen]
 		}
 	}
-	k, err := c.rw.Read(buf[buffered+n:])
+	k, err := c.transport.Read(buf[buffered+n:])
 	c.stats.bytesRead.Add(int64(k))
 	return n + k, err
 }
@@ -241,7 +241,7 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 // frameRules lists, for each frame type except DATA, whether it may appear on
 // stream 0 or on other streams, its allowed payload length (RFC 9113, 6), and
 // the handler for a valid frame.
-var frameRules = [...]struct {
+var frameValidationRules = [...]struct {
 	name             string
 	onConn, onStream bool
 	minLen, maxLen   int
@@ -262,10 +262,10 @@ var frameRules = [...]struct {
 // dispatchFrame validates a non-DATA frame against frameRules and calls its
 // handler.
 func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
-	if int(h.typ) >= len(frameRules) {
+	if int(h.typ) >= len(frameValidationRules) {
 		return c.chargeControlFrames(1, "unknown")
 	}
-	switch r := &frameRules[h.typ]; {
+	switch r := &frameValidationRules[h.typ]; {
 	case h.typ == framePushPromise:
 		return newConnError(message.ProtocolError, "received PUSH_PROMISE although push is disabled")
 	case h.streamID == 0 && !r.onConn:
@@ -347,8 +347,8 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	v := &s.recv
 	v.mu.Lock()
 	ended, closed := v.endStream, v.readClosed
-	v.window.avail -= int64(frame)
-	avail, overflow := v.window.avail, v.window.isExceeded()
+	v.window.availableBytes -= int64(frame)
+	avail, overflow := v.window.availableBytes, v.window.isExceeded()
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
 		credit = v.window.creditAfterRead(v.data.size+data, c) // padding is never read
@@ -455,8 +455,9 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	}) {
 		return errControlFlood
 	}
-	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked && r.earlyRejectCount < maxEarlyRejects {
-		r.earlyRejectCount++
+	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
+		r.rejectsBeforeSettingsAck < maxRejectsBeforeSettingsAck {
+		r.rejectsBeforeSettingsAck++
 		r.lastEarlyRejectID = id
 		return nil
 	}
@@ -467,7 +468,7 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 // it acknowledges the server's SETTINGS, without their resets counting against
 // the rate limit. Envoy assumes no stream limit until it sees SETTINGS, and
 // opens a stream for each request of a burst.
-const maxEarlyRejects = 10_000
+const maxRejectsBeforeSettingsAck = 10_000
 
 // isIdleStream reports whether the stream with the given ID has not been opened
 // yet.

@@ -228,7 +228,9 @@ func (s *peerScript) expectedStateAt(at int) (v observedState) {
 // pauses and sends records of the given size.
 func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
-	p := &scriptTransport{peerScript: s, bulk: bulk, pauses: pauses, recordSize: record, done: make(chan struct{})}
+	p := &scriptTransport{
+		peerScript: s, supportsBulkIO: bulk, pauses: pauses, recordSize: record, done: make(chan struct{}),
+	}
 	p.changed.L = &p.mu
 	o := Options{
 		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
@@ -254,12 +256,12 @@ func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 // effects.
 type scriptTransport struct {
 	*peerScript
-	bulk       bool
-	pauses     []int // offsets of the remaining pauses
-	recordSize int
-	offset     int
-	failure    string
-	done       chan struct{}
+	supportsBulkIO bool
+	pauses         []int // offsets of the remaining pauses
+	recordSize     int
+	offset         int
+	failure        string
+	done           chan struct{}
 
 	mu       sync.Mutex
 	changed  sync.Cond
@@ -357,7 +359,7 @@ func (p *scriptTransport) waitForExpected() bool {
 	return true
 }
 
-func (p *scriptTransport) SupportsBulk() bool { return p.bulk }
+func (p *scriptTransport) SupportsBulk() bool { return p.supportsBulkIO }
 
 func (p *scriptTransport) ReadReady(b []byte) (int, error) {
 	if p.isPaused() {

@@ -24,11 +24,11 @@ type frameWriter struct {
 	// stream can check whether its last frame is still in buf.
 	bufGeneration uint64
 
-	bulk         BulkTransport // nil if the transport cannot write blocks
-	queuedBlocks []queuedBlock // sorted by offset in buf
-	spareBlocks  []queuedBlock // reusable backing array for blocks
-	blockBytes   int           // total size of blocks
-	writeSlices  [][]byte      // scratch space of the writer
+	bulkTransport BulkTransport // nil if the transport cannot write blocks
+	queuedBlocks  []queuedBlock // sorted by offset in buf
+	spareBlocks   []queuedBlock // reusable backing array for blocks
+	blockBytes    int           // total size of blocks
+	writeSlices   [][]byte      // scratch space of the writer
 
 	recentBatchSize     int               // in bytes; sizes the next buffer
 	queuedControlFrames int               // control frames in buf
@@ -41,7 +41,7 @@ type frameWriter struct {
 	peerMaxFrameSize    int
 	peerExtendedConnect bool // the peer accepts extended CONNECT
 
-	enc headerEncoder
+	headerEncoder headerEncoder
 
 	writerSleeping bool      // the writer is waiting on writerCond
 	writerCond     sync.Cond // signals work for the writer
@@ -90,11 +90,11 @@ func freeOutputBuffer(b *outputBuffer) {
 }
 
 func (o *frameWriter) init(bulk BulkTransport) {
-	o.bulk = bulk
+	o.bulkTransport = bulk
 	o.writerCond.L, o.dataCond.L, o.headersCond.L = &o.mu, &o.mu, &o.mu
 	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
 	o.windowSharing.updateThresholds(defaultWindow)
-	o.enc.init(o)
+	o.headerEncoder.init(o)
 }
 
 // pendingBuffer returns the buffer to which frames are appended, allocating it
@@ -133,7 +133,7 @@ func (o *frameWriter) Write(p []byte) (int, error) {
 
 // hasRoom reports whether the pending output is below maxPendingOutput, so that
 // streams may append frames.
-func (o *frameWriter) hasRoom() bool {
+func (o *frameWriter) hasBufferSpace() bool {
 	return o.buf == nil || len(o.buf.b)+o.blockBytes < maxPendingOutput
 }
 
@@ -144,7 +144,7 @@ func (o *frameWriter) wakeWriter() {
 		o.writerSleeping = false
 		o.writerCond.Signal()
 	}
-	if !o.hasRoom() {
+	if !o.hasBufferSpace() {
 		o.bufferFull.Store(true)
 	}
 }
@@ -153,14 +153,14 @@ func (o *frameWriter) wakeWriter() {
 // available, or the stream's state changes. A stream that is woken and leaves
 // capacity unused must call wakeNextWaiter, so that one event wakes only as
 // many streams as can proceed.
-func (o *frameWriter) waitForRoom() {
+func (o *frameWriter) waitForSendCapacity() {
 	o.dataWaiters++
 	o.dataCond.Wait()
 	o.dataWaiters--
 }
 
 func (o *frameWriter) wakeNextWaiter() {
-	if o.dataWaiters > 0 && o.connSendWindow > 0 && o.hasRoom() {
+	if o.dataWaiters > 0 && o.connSendWindow > 0 && o.hasBufferSpace() {
 		o.dataCond.Signal()
 	}
 }
@@ -274,7 +274,7 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (i
 		return int64(n), err
 	}
 	o.writeSlices = gatherBuffers(o.writeSlices[:0], b, blocks)
-	n, err := o.bulk.WriteBuffers(o.writeSlices)
+	n, err := o.bulkTransport.WriteBuffers(o.writeSlices)
 	clear(o.writeSlices)
 	for _, p := range blocks {
 		p.chunk.free()

@@ -19,12 +19,12 @@ import (
 // ErrNotReady.
 type cannedTransport struct {
 	*bytes.Reader
-	readSize     int
-	bulk         bool
-	readAttempts int
+	readSize       int
+	supportsBulkIO bool
+	readAttempts   int
 }
 
-func (c *cannedTransport) SupportsBulk() bool { return c.bulk }
+func (c *cannedTransport) SupportsBulk() bool { return c.supportsBulkIO }
 
 func (c *cannedTransport) ReadReady(p []byte) (int, error) {
 	if c.readAttempts++; c.readAttempts%3 == 0 {
@@ -88,7 +88,7 @@ func FuzzServer(f *testing.F) {
 		for i, size := range []int{int(readSize)%4096 + 1, 1 << 20, int(readSize) + 1} {
 			in := &cannedTransport{
 				Reader:   bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)),
-				readSize: size, bulk: i == 2,
+				readSize: size, supportsBulkIO: i == 2,
 			}
 			c := NewServer(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)}, fixtureHandler)
 			done := make(chan struct{})
@@ -142,7 +142,7 @@ func FuzzClient(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
 		in := &cannedTransport{
 			Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1,
-			bulk: readSize%2 == 0,
+			supportsBulkIO: readSize%2 == 0,
 		}
 		budget := NewBudget(1 << 20)
 		c := NewClient(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)})

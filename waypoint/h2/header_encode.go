@@ -56,7 +56,7 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	// WriteField can only return errors from output.Write, which never fails.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
 	b = e.out.pendingBuffer()
-	e.cache.record(m, name, value, b.b[at:])
+	e.cache.recordEncoding(m, name, value, b.b[at:])
 	if e.sizeUpdatePending {
 		e.sizeUpdatePending = false
 		e.cache.invalidate()
@@ -208,7 +208,7 @@ func (m *hpackIndexCache) isHit(s *hpackIndexCacheSlot, name, value string) bool
 // bytes in the argument code. It stores an indexed representation in the slot
 // s, and invalidates the cache if the header was added to the HPACK table. It
 // retains name and value.
-func (m *hpackIndexCache) record(s *hpackIndexCacheSlot, name, value string, code []byte) {
+func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)

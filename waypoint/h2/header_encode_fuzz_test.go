@@ -33,7 +33,7 @@ func FuzzHeads(f *testing.F) {
 			switch {
 			case kind == 0:
 				h.Status = 200 + int(a)
-				o.enc.writeResponse(h, false)
+				o.headerEncoder.writeResponse(h, false)
 				got, err := d.DecodeFull(o.buf.b)
 				if err != nil {
 					t.Fatal(err)
@@ -52,7 +52,7 @@ func FuzzHeads(f *testing.F) {
 				// Resize at most once per block. Package hpack's decoder treats
 				// a second size update as one in the middle of the block.
 				if !resized {
-					o.enc.setTableSize(uint32(a) * uint32(b))
+					o.headerEncoder.setTableSize(uint32(a) * uint32(b))
 				}
 				resized = true
 			case h.Fields.Len() < 50:

@@ -25,7 +25,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 			if r.IntN(40) == 0 {
 				// Resize at most once per block. Package hpack's decoder treats
 				// a second size update as one in the middle of the block.
-				o.enc.setTableSize(uint32(r.IntN(300))) // the value is small
+				o.headerEncoder.setTableSize(uint32(r.IntN(300))) // the value is small
 			}
 			h := message.Head{Method: "GET", Path: fmt.Sprint("/", r.IntN(4)), Authority: "a"}
 			if r.IntN(3) == 0 {
@@ -48,7 +48,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 				h.Fields.Append(name, value)
 				want = append(want, hpack.HeaderField{Name: name, Value: value})
 			}
-			o.enc.writeRequest(&h)
+			o.headerEncoder.writeRequest(&h)
 			got, err := d.DecodeFull(o.buf.b)
 			if err != nil {
 				t.Fatalf("seed %d, head %d: %v", seed, i, err)
@@ -75,16 +75,16 @@ func TestIndexCacheIsUsed(t *testing.T) {
 	h.Fields.AppendID(header.UserAgent, "grpc-go/1.80")
 	h.Fields.Append("grpc-encoding", "identity")
 	for range 3 {
-		o.enc.writeRequest(&h)
+		o.headerEncoder.writeRequest(&h)
 		o.buf.b = o.buf.b[:0]
 	}
-	o.enc.writeRequest(&h)
+	o.headerEncoder.writeRequest(&h)
 	if n := len(o.buf.b); n != 6 {
 		t.Errorf("%d bytes for 6 fields that are all in the table: %x", n, o.buf.b)
 	}
 	known := 0
-	for i := range o.enc.cache.slots {
-		if o.enc.cache.slots[i].generation == o.enc.cache.generation {
+	for i := range o.headerEncoder.cache.slots {
+		if o.headerEncoder.cache.slots[i].generation == o.headerEncoder.cache.generation {
 			known++
 		}
 	}
@@ -93,7 +93,7 @@ func TestIndexCacheIsUsed(t *testing.T) {
 	}
 	h.Fields.AppendID(header.Authorization, "secret")
 	o.buf.b = o.buf.b[:0]
-	o.enc.writeRequest(&h)
+	o.headerEncoder.writeRequest(&h)
 	d := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
 		if f.Sensitive != (f.Name == "authorization") {
 			t.Errorf("%v", f)

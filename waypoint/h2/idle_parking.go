@@ -49,7 +49,7 @@ type Parkable interface {
 // arrives. That function replaces the handler, and the same rules apply to it.
 func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	r := &t.recv
-	p := &r.park
+	p := &r.parkState
 	wouldBlock := func() bool { return r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
 	p.waiting, p.waitingAtLastScan, p.parkRequested = true, false, false
@@ -81,7 +81,7 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.park.idleTimeout = after
+	t.recv.parkState.idleTimeout = after
 }
 
 // ParkIdle releases the goroutines of streams that have been waiting in
@@ -95,7 +95,7 @@ func (c *Conn) ParkIdle() (parked int) {
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
-		p := &r.park
+		p := &r.parkState
 		if p.waiting && !p.waitingAtLastScan {
 			p.waitingSince = now
 		}
@@ -131,8 +131,8 @@ func (s *Stream) wakeReader() {
 func (s *Stream) unpark() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.park.resume
-	r.park.resume = nil
+	f := r.parkState.resume
+	r.parkState.resume = nil
 	r.parked.Store(false)
 	r.mu.Unlock()
 	if f != nil {
@@ -144,10 +144,10 @@ func (s *Stream) unpark() {
 // and reports whether it was the last one. The last one is either the goroutine
 // that did not park, or an earlier goroutine that parked but was slower to
 // return.
-func (s *Stream) recordHandlerReturn() (last bool) {
+func (s *Stream) countHandlerReturn() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.park.handlerReturnCount++
-	return r.park.handlerReturnCount > r.park.parkCount
+	r.parkState.handlerReturnCount++
+	return r.parkState.handlerReturnCount > r.parkState.parkCount
 }

@@ -167,7 +167,7 @@ func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	testutil.WaitFor(t, "the answer has come", func() bool {
 		return client.ActiveStreams() == 0 && budget.QueuedBytes() == 4
 	})
-	s.resetLater(message.Cancel)
+	s.resetAfterDelay(message.Cancel)
 	if n := budget.QueuedBytes(); n != 0 {
 		t.Errorf("%d bytes stay in the budget", n)
 	}

@@ -43,7 +43,7 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.park.waiting || s.recv.park.resume != nil
+		idle := s.recv.parkState.waiting || s.recv.parkState.resume != nil
 		s.recv.mu.Unlock()
 		if idle {
 			continue

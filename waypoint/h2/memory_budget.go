@@ -112,7 +112,7 @@ func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 
 // addTunnels records that a client opened a tunnel (n = 1) or that one closed
 // (n = -1). It halves or doubles the initial tunnel window if necessary.
-func (b *Budget) addTunnels(n int64) {
+func (b *Budget) adjustTunnelCount(n int64) {
 	if b == nil {
 		return
 	}

@@ -26,7 +26,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	}
 	download := func(b *Budget) {
 		_, client := newConnPair(t, Options{}, Options{Budget: b}, send)
-		client.rttStats.shortest.Store(int64(time.Second)) // a long RTT, so that the window grows
+		client.rttStats.minRTTNanos.Store(int64(time.Second)) // a long RTT, so that the window grows
 		s := openStream(t, client, getRequest("/"), true)
 		readHead(t, s)
 		if n, _ := readChecksum(t, s); n != 16<<20 {
@@ -42,11 +42,11 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	download(tight)
 
 	c := newConn(nil, Options{Budget: tight}, false)
-	c.rttStats.shortest.Store(int64(time.Second))
+	c.rttStats.minRTTNanos.Store(int64(time.Second))
 	w := recvWindow{initialSize: 1 << 16, size: 1 << 16}
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
-		w.avail, w.sampleBytes = w.size/2-int64(queued), 0
+		w.availableBytes, w.sampleBytes = w.size/2-int64(queued), 0
 		w.sampleStart = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}

@@ -195,7 +195,7 @@ type tokenBucket struct {
 	// first. They are not capped by burst, because a client that reads a large
 	// download in small reads may respond to one window of DATA with thousands
 	// of WINDOW_UPDATEs before it receives more.
-	earnedTokens int
+	extraTokens int
 }
 
 func newTokenBucket(burst, perSecond int) tokenBucket {
@@ -203,8 +203,8 @@ func newTokenBucket(burst, perSecond int) tokenBucket {
 }
 
 func (b *tokenBucket) take(n int) bool {
-	if b.earnedTokens >= n {
-		b.earnedTokens -= n
+	if b.extraTokens >= n {
+		b.extraTokens -= n
 		return true
 	}
 	b.tokens -= n
@@ -238,15 +238,15 @@ const minTokenEarningFrameSize = 1 << 10
 // maxEarnedTokens caps the control frames that a peer can earn from the DATA
 // sent to it. It is enough for a stream and a connection WINDOW_UPDATE for
 // every 4 KiB of the largest possible window, 2 GiB.
-const maxEarnedTokens = 1 << 20
+const maxExtraControlFrames = 1 << 20
 
 // chargeControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	if sent := c.out.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.earnedTokens = int(min(int64(c.controlFrameLimiter.earnedTokens)+
+		c.controlFrameLimiter.extraTokens = int(min(int64(c.controlFrameLimiter.extraTokens)+
 			sent*controlFramesPerDataFrame,
-			maxEarnedTokens))
+			maxExtraControlFrames))
 	}
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")

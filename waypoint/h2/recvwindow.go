@@ -11,7 +11,7 @@ type recvWindow struct {
 	initialSize    int64
 	maxInitialSize int64 // largest value of initialSize so far
 	size           int64 // limit on bytes sent but not yet read
-	avail          int64 // bytes that the peer may still send
+	availableBytes int64 // bytes that the peer may still send
 
 	// sampleStart is the start of the current read rate sample, in nanoseconds
 	// since Conn.startTime.
@@ -25,14 +25,14 @@ type recvWindow struct {
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
-		initialSize: first, maxInitialSize: first, size: first, avail: first,
+		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
 		sampleStart: int64(time.Since(c.startTime)),
 	}
 }
 
 // isExceeded reports whether the peer has sent more than the window allows. It
 // tolerates data that the peer sent before SETTINGS reduced the initial window.
-func (w *recvWindow) isExceeded() bool { return w.avail < w.initialSize-w.maxInitialSize }
+func (w *recvWindow) isExceeded() bool { return w.availableBytes < w.initialSize-w.maxInitialSize }
 
 // shrunkWindowSize is the size to which receive windows shrink when the budget
 // is low. It fits one full frame.
@@ -58,7 +58,7 @@ const maxCreditBatch = 256 << 10
 // maxCreditBatch.
 func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
-	if w.size-w.avail-int64(queued) < min(w.size/2, maxCreditBatch) {
+	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxCreditBatch) {
 		return 0
 	}
 	w.autotune(queued, c)
@@ -66,18 +66,18 @@ func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 }
 
 func (w *recvWindow) takeCredit(queued int) uint32 {
-	credit := w.size - w.avail - int64(queued)
+	credit := w.size - w.availableBytes - int64(queued)
 	if credit <= 0 {
 		return 0 // the window has shrunk; withhold credit
 	}
-	w.avail += credit
+	w.availableBytes += credit
 	return uint32(credit)
 }
 
 // autotune grows the window to match the bandwidth-delay product, or shrinks it
 // if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
-	w.sampleBytes += w.size - w.avail - int64(queued)
+	w.sampleBytes += w.size - w.availableBytes - int64(queued)
 	emptied := w.queueDrained
 	w.queueDrained = false
 	if c.opts.Budget.shouldShrinkWindows() {
@@ -170,7 +170,7 @@ func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 type initialWindowSetting struct {
 	size        int64 // value in the last SETTINGS sent
 	awaitingAck bool  // the peer has not acknowledged size
-	delta       int64 // size minus the previous value
+	sizeChange  int64 // size minus the previous value
 	// firstNewStreamID is, on a client, the ID of the first stream opened with
 	// the new size. Streams with lower IDs started with the previous size.
 	firstNewStreamID uint32
@@ -199,7 +199,7 @@ func (c *Conn) announceInitialWindow() {
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = initialWindowSetting{size: size, awaitingAck: true, delta: size - f.size, firstNewStreamID: below}
+	*f = initialWindowSetting{size: size, awaitingAck: true, sizeChange: size - f.size, firstNewStreamID: below}
 	b := o.pendingBuffer()
 	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()
@@ -212,7 +212,7 @@ func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	if f := &c.out.initialWindow; f.awaitingAck && f.affectsStream(c, s.id) {
-		return f.delta
+		return f.sizeChange
 	}
 	return 0
 }
@@ -224,10 +224,10 @@ func (c *Conn) applyAckedWindow() {
 	f := c.out.initialWindow
 	c.out.initialWindow.awaitingAck = false
 	c.out.mu.Unlock()
-	if !f.awaitingAck || f.delta == 0 {
+	if !f.awaitingAck || f.sizeChange == 0 {
 		return
 	}
-	c.reader.initialWindow += f.delta
+	c.reader.initialWindow += f.sizeChange
 	c.mu.Lock()
 	list := make([]*Stream, 0, len(c.streams))
 	for id, s := range c.streams {
@@ -241,11 +241,11 @@ func (c *Conn) applyAckedWindow() {
 		credit := uint32(0)
 		v.mu.Lock()
 		w := &v.window
-		w.initialSize += f.delta
+		w.initialSize += f.sizeChange
 		w.maxInitialSize = max(w.maxInitialSize, w.initialSize)
-		w.avail += f.delta
-		w.size = max(w.size+f.delta, min(w.initialSize, minInitialWindow))
-		if !v.endStream && v.err == nil && w.size-w.avail-int64(v.data.size) >= w.size/2 {
+		w.availableBytes += f.sizeChange
+		w.size = max(w.size+f.sizeChange, min(w.initialSize, minInitialWindow))
+		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.data.size) >= w.size/2 {
 			// If the queue is empty, no later read would return this credit.
 			credit = w.takeCredit(v.data.size)
 		}

@@ -34,7 +34,7 @@ var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 // An rttEstimator holds the round-trip time measurements of a connection. All
 // times are in nanoseconds, and zero means unknown.
 type rttEstimator struct {
-	shortest         atomic.Int64
+	minRTTNanos      atomic.Int64
 	recentProbes     [3]atomic.Int64 // RTTs of the latest PING probes
 	nextProbeIndex   int             // used only by the reader goroutine
 	probeSentAt      atomic.Int64    // relative to Conn.startTime
@@ -48,8 +48,8 @@ type rttEstimator struct {
 // recordSample records an RTT sample. Only the shortest sample is kept, because
 // it is the least affected by load.
 func (p *rttEstimator) recordSample(rtt time.Duration) {
-	if old := p.shortest.Load(); old == 0 || int64(rtt) < old {
-		p.shortest.Store(int64(rtt))
+	if old := p.minRTTNanos.Load(); old == 0 || int64(rtt) < old {
+		p.minRTTNanos.Store(int64(rtt))
 	}
 }
 
@@ -68,7 +68,7 @@ func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duratio
 
 // RTT returns the shortest round-trip time measured on the connection, or 0 if
 // none has been measured.
-func (c *Conn) RTT() time.Duration { return time.Duration(c.rttStats.shortest.Load()) }
+func (c *Conn) RTT() time.Duration { return time.Duration(c.rttStats.minRTTNanos.Load()) }
 
 // RTTReporter is an optional interface of a transport that can report its
 // current round-trip time.
@@ -82,7 +82,7 @@ type RTTReporter interface {
 // is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
-	if t, ok := c.rw.(RTTReporter); ok && now >= p.nextTransportQuery.Load() {
+	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportQuery.Load() {
 		p.nextTransportQuery.Store(now + int64(transportRTTInterval))
 		p.transportRTT.Store(int64(t.RoundTrip()))
 	}

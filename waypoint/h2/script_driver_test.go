@@ -85,7 +85,7 @@ func (sc *scriptRunner) callConn(verb, arg string) (result any) {
 		c.closedIDs = closedStreamHistory{}
 		c.mu.Unlock()
 	case "refused-early":
-		c.reader.earlyRejectCount = sc.parseInt(arg)
+		c.reader.rejectsBeforeSettingsAck = sc.parseInt(arg)
 	case "read-buffer":
 		sc.transport.update(func(w *memoryTransport) { result = w.lastReadSize })
 	case "pieces":
@@ -230,13 +230,13 @@ func (u *streamDriver) runStreamCall(verb string, args []string) string {
 		}
 		return formatError(err)
 	case "write-block":
-		return formatError(s.WriteBlock(u.nextBlock(n(0))))
+		return formatError(s.WriteBlock(u.nextBodyBlock(n(0))))
 	case "write-other-block":
 		return formatError(s.WriteBlock(foreignBlock{u, u.nextBodyBytes(n(0))}))
 	case "write-framed":
 		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
 	case "write-framed-block":
-		before, b := u.nextBodyBytes(n(0)), u.nextBlock(n(1))
+		before, b := u.nextBodyBytes(n(0)), u.nextBodyBlock(n(1))
 		return formatError(t.WriteFramed(before, b.Bytes(), b, u.nextBodyBytes(n(2))))
 	case "flush":
 		return formatError(s.Flush())
@@ -316,7 +316,7 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 
 // nextBlock returns the next n body bytes in a chunk like those that a
 // connection receives.
-func (u *streamDriver) nextBlock(n int) message.Block {
+func (u *streamDriver) nextBodyBlock(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))
 	return c

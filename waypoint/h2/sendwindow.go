@@ -82,7 +82,7 @@ func (h *sendWindowSharing) updateThresholds(window int64) {
 // sendAllowance returns the number of bytes of the connection's send window
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold out.mu.
-func (s *Stream) sendAllowance() int64 {
+func (s *Stream) usableConnWindow() int64 {
 	w, h, left := &s.send, &s.conn.out.windowSharing, s.conn.out.connSendWindow
 	sent := w.peakWindow - w.window // sent but not yet credited
 	limit := left

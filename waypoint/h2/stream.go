@@ -35,7 +35,7 @@ type Stream struct {
 	isConnect         bool // becomes a tunnel after a 2xx response
 	isExtendedConnect bool // RFC 8441
 
-	note any // see SetNote
+	userData any // see SetNote
 
 	recv recvState
 	send sendState
@@ -72,8 +72,8 @@ type recvState struct {
 	window              recvWindow
 	reservedHeaderBytes int64 // budget for large headers or trailers
 
-	park   parkState
-	parked atomic.Bool // park.resume is set
+	parkState parkState
+	parked    atomic.Bool // park.resume is set
 
 	headEndsStream  bool // no body follows head
 	responseStarted bool // client only; headers have arrived
@@ -151,7 +151,7 @@ func (s *Stream) Conn() *Conn { return s.conn }
 // SetNote attaches v to the stream, so that the user of its tunnel can retrieve
 // it with the tunnel's Note method. SetNote must be called before the tunnel is
 // shared with another goroutine.
-func (s *Stream) SetNote(v any) { s.note = v }
+func (s *Stream) SetNote(v any) { s.userData = v }
 
 // Version returns [message.HTTP2].
 func (s *Stream) Version() message.Version { return message.HTTP2 }
@@ -324,19 +324,19 @@ func (s *Stream) waitWritable(data bool) error {
 			w.dataBlocked = true
 			w.creditCond.Wait()
 			w.dataBlocked = false
-		case !data && !o.hasRoom() && (o.closing || o.err != nil): // the buffer will never drain
+		case !data && !o.hasBufferSpace() && (o.closing || o.err != nil): // the buffer will never drain
 			return notSentError(errClosedBeforeSend)
-		case !data && !o.hasRoom():
+		case !data && !o.hasBufferSpace():
 			w.waitingForBufferSpace = true
 			// Do not use dataCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
 			o.headersCond.Wait()
 			w.waitingForBufferSpace = false
-		case data && (!o.hasRoom() || o.connSendWindow <= 0):
+		case data && (!o.hasBufferSpace() || o.connSendWindow <= 0):
 			w.waitingForBufferSpace, w.dataBlocked = true, true
-			o.waitForRoom()
+			o.waitForSendCapacity()
 			w.waitingForBufferSpace, w.dataBlocked = false, false
-		case data && s.sendAllowance() <= 0:
+		case data && s.usableConnWindow() <= 0:
 			w.dataBlocked = true
 			s.waitForWindowShare()
 			w.dataBlocked = false
@@ -378,7 +378,7 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.sendAllowance(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.usableConnWindow(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
@@ -417,7 +417,7 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.out
 	k, ok := b.(*chunk)
-	if !ok || o.bulk == nil || k.len() < minZeroCopyBytes {
+	if !ok || o.bulkTransport == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
@@ -429,7 +429,7 @@ func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) 
 	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.sendAllowance() || n > int64(o.peerMaxFrameSize) {
+	if n > s.send.window || n > s.usableConnWindow() || n > int64(o.peerMaxFrameSize) {
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
@@ -517,13 +517,13 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	s.writeHeaderBlock(end, func() {
 		switch {
 		case s.conn.isClient:
-			o.enc.writeRequest(h)
+			o.headerEncoder.writeRequest(h)
 		case s.isExtendedConnect && h.Status == 101:
 			granted := *h
 			granted.Status = 200
-			o.enc.writeResponse(&granted, true)
+			o.headerEncoder.writeResponse(&granted, true)
 		default:
-			o.enc.writeResponse(h, s.isConnect)
+			o.headerEncoder.writeResponse(h, s.isConnect)
 		}
 	})
 	return end && s.markHalfClosed(closedSend), nil
@@ -596,7 +596,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	}
 	switch {
 	case trailer != nil && trailer.Len() > 0:
-		s.writeHeaderBlock(true, func() { o.enc.writeFields(trailer, true) })
+		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
 	case w.frameQueued && w.lastFrameGeneration == o.bufGeneration && o.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.

@@ -33,7 +33,7 @@ const resetDelay = 10 * time.Millisecond
 // received but not read.
 func (s *Stream) Reset(code message.ResetCode) {
 	if s.isAwaitingResponse() {
-		s.resetLater(code)
+		s.resetAfterDelay(code)
 	} else {
 		s.resetNow(code)
 	}
@@ -41,7 +41,7 @@ func (s *Stream) Reset(code message.ResetCode) {
 
 // resetLater fails the stream's operations immediately, but sends RST_STREAM
 // only after [resetDelay].
-func (s *Stream) resetLater(code message.ResetCode) {
+func (s *Stream) resetAfterDelay(code message.ResetCode) {
 	switch old := s.closeFlags.Or(closedReset); {
 	case old&closedBoth == closedBoth:
 		// The whole response arrived after the check in Reset. Discard it,
@@ -51,7 +51,7 @@ func (s *Stream) resetLater(code message.ResetCode) {
 		s.recv.mu.Lock()
 		s.recv.onReset = nil // suppress callbacks during the delay
 		s.recv.mu.Unlock()
-		s.failOperations(&message.ResetError{Code: code}, false, keepNoDataAfterReset)
+		s.failReadsAndWrites(&message.ResetError{Code: code}, false, keepNoDataAfterReset)
 		time.AfterFunc(resetDelay, func() { s.resetNow(code) })
 	}
 }
@@ -80,7 +80,7 @@ func (s *Stream) resetNow(code message.ResetCode) {
 		s.conn.resetsSent.Add(1)
 		s.conn.removeStream(s, causeLocalReset)
 	}
-	s.failOperations(e, live, keepNoDataAfterReset)
+	s.failReadsAndWrites(e, live, keepNoDataAfterReset)
 	if live {
 		s.conn.finishStream(s)
 	}
@@ -94,7 +94,7 @@ func (s *Stream) abort(e *message.ResetError) {
 	}
 	s.conn.resetsSent.Add(1)
 	s.conn.removeStream(s, causeLocalReset)
-	s.failOperations(e, true, keepNoDataAfterReset)
+	s.failReadsAndWrites(e, true, keepNoDataAfterReset)
 	s.conn.finishStream(s)
 	s.reportReset(e)
 }
@@ -121,7 +121,7 @@ func (s *Stream) fail(e *message.ResetError) {
 		keep = keepBytesAfterReset
 	}
 	s.conn.removeStream(s, causePeerReset)
-	s.failOperations(e, false, keep)
+	s.failReadsAndWrites(e, false, keep)
 	s.conn.finishStream(s)
 	if !recvComplete || !s.conn.isClient || e.Code != message.NoError || !e.Remote {
 		s.reportReset(e)
@@ -141,7 +141,7 @@ const (
 // failOperations makes all methods of s fail with e, except for reads of the
 // received data that the given resetKeepMode preserves. If rst is true, it
 // queues RST_STREAM as the stream's last frame.
-func (s *Stream) failOperations(e *message.ResetError, rst bool, keep resetKeepMode) {
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetKeepMode) {
 	r := &s.recv
 	r.mu.Lock()
 	if keep != keepAllAfterReset && r.err == nil {

@@ -86,10 +86,10 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		if err := <-p.serveErr; err != nil {
 			t.Error(err)
 		}
-		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.open.Load() != 0 ||
+		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.openConns.Load() != 0 ||
 			n.count != 0 || len(n.clients) != 0 {
 			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(),
-				len(p.Conns()), p.Limit.open.Load(), n.count, len(n.clients))
+				len(p.Conns()), p.Limit.openConns.Load(), n.count, len(n.clients))
 		}
 	})
 }

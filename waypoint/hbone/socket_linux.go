@@ -67,7 +67,7 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	case t.err != nil:
 		return 0, s.opError("read", t.err)
 	}
-	s.receiveBuffer.Transferred(t.n)
+	s.receiveBuffer.RecordTransfer(t.n)
 	return t.n, nil
 }
 
@@ -77,7 +77,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
-	s.sendBuffer.Transferred(len(p))
+	s.sendBuffer.RecordTransfer(len(p))
 	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Write(t.tryIO)
 	t.buf = nil

@@ -26,7 +26,7 @@ type ServiceHandle struct {
 // Service. The Recorder's mutex guards the fields that are not atomic.
 type serviceCounters struct {
 	// retired is set when the Recorder drops the Service.
-	retired atomic.Bool
+	dropped atomic.Bool
 
 	// Each record increments exactly one counter. The first index is 1 for
 	// errors.

@@ -72,7 +72,7 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 	// VerifyConnection is still called for every connection and performs the
 	// whole verification.
 	cfg.InsecureSkipVerify = true // replaced by VerifyConnection
-	cfg.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(&cs, sni, extra) }
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error { return c.verifyServer(&cs, sni, extra) }
 	if len(c.certs) > 0 {
 		cfg.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			// Ignore the list of acceptable CAs, as Envoy does. It may be out
@@ -85,7 +85,7 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 	return cfg
 }
 
-func (c *ClientContext) verify(cs *tls.ConnectionState, sni string, extra []string) error {
+func (c *ClientContext) verifyServer(cs *tls.ConnectionState, sni string, extra []string) error {
 	// Fail on a missing client certificate even if the server did not request
 	// one.
 	if err := c.Ready(); err != nil {

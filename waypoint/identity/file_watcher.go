@@ -59,14 +59,14 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 		}
 		go w.run(w.inotify)
 	}
-	w.addDirs()
+	w.watchDirectories()
 }
 
 // addDirs adds all watched directories to inotify. Adding a directory again is
 // harmless, and is necessary if it did not exist before or was replaced. A
 // directory that cannot be added is covered by the periodic resync. The caller
 // must hold w.mu.
-func (w *fileWatcher) addDirs() {
+func (w *fileWatcher) watchDirectories() {
 	if w.inotify == nil || w.closed {
 		return
 	}
@@ -113,7 +113,7 @@ func (w *fileWatcher) run(inotify *fsnotify.Watcher) {
 
 func (w *fileWatcher) runCallbacks() {
 	w.mu.Lock()
-	w.addDirs()
+	w.watchDirectories()
 	calls := w.callbacks[:len(w.callbacks):len(w.callbacks)]
 	w.mu.Unlock()
 	for _, fn := range calls {

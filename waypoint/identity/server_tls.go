@@ -66,7 +66,7 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	c.config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return c.selectCertificate(hello.SupportsCertificate)
 	}
-	c.config.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(cs, c.store.now()) }
+	c.config.VerifyConnection = func(cs tls.ConnectionState) error { return c.verifyClient(cs, c.store.now()) }
 	return c, nil
 }
 
@@ -116,10 +116,10 @@ func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time
 		!slices.Contains(c.config.CipherSuites, cs.CipherSuite):
 		return fmt.Errorf("cipher suite %s is not allowed", tls.CipherSuiteName(cs.CipherSuite))
 	}
-	return c.verify(cs, handshake)
+	return c.verifyClient(cs, handshake)
 }
 
-func (c *ServerContext) verify(cs tls.ConnectionState, now time.Time) error {
+func (c *ServerContext) verifyClient(cs tls.ConnectionState, now time.Time) error {
 	if err := c.params.checkNegotiated(&cs); err != nil {
 		return err
 	}

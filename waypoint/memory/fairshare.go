@@ -11,7 +11,7 @@ import (
 // client's busy tunnels, and resets tunnels of the busiest client to admit work
 // from others. A client is an identity, which may have several connections.
 type FairShare struct {
-	Evicted atomic.Uint64 // tunnels reset to free memory
+	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
 
 	listConnections func() []Connection
 
@@ -66,7 +66,7 @@ const tunnelRecountInterval = 250 * time.Millisecond
 
 // recountLocked counts the busy tunnels of all connections and clients, and
 // rebuilds s.connsOverFairShare. The caller must hold s.mu.
-func (s *FairShare) recountLocked() {
+func (s *FairShare) recountTunnelsLocked() {
 	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
 		l := s.addConnLocked(c)
@@ -153,14 +153,14 @@ func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	}
 	defer s.mu.Unlock()
 	if time.Since(s.countedAt) > tunnelRecountInterval {
-		s.recountLocked()
+		s.recountTunnelsLocked()
 	}
 	for {
 		busiest, victim := s.busiestClientLocked()
 		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requester, busiest, victim) {
 			return false
 		}
-		if s.evictOneLocked(victim) {
+		if s.evictTunnelLocked(victim) {
 			s.addStreamLocked(requester)
 			return true
 		}
@@ -173,14 +173,14 @@ func (s *FairShare) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.countedAt) > tunnelRecountInterval {
-		s.recountLocked()
+		s.recountTunnelsLocked()
 	}
 	for n > 0 {
 		busiest, victim := s.busiestClientLocked()
 		if busiest == nil {
 			return
 		}
-		if s.evictOneLocked(victim) {
+		if s.evictTunnelLocked(victim) {
 			n--
 		}
 	}
@@ -210,7 +210,7 @@ func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad
 
 // evictOneLocked resets one tunnel of the given connection. It returns false if
 // the connection no longer has a busy tunnel. The caller must hold s.mu.
-func (s *FairShare) evictOneLocked(victim *connLoad) bool {
+func (s *FairShare) evictTunnelLocked(victim *connLoad) bool {
 	if !victim.Tunnels.ShedStream() {
 		victim.client.busyStreams -= victim.busyStreams
 		victim.busyStreams, victim.stalledStreams = 0, 0
@@ -219,6 +219,6 @@ func (s *FairShare) evictOneLocked(victim *connLoad) bool {
 	victim.busyStreams--
 	victim.stalledStreams = max(victim.stalledStreams-1, 0)
 	victim.client.busyStreams--
-	s.Evicted.Add(1)
+	s.EvictedTunnels.Add(1)
 	return true
 }

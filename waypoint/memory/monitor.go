@@ -65,7 +65,7 @@ type Monitor struct {
 	runtimeMetrics  []metrics.Sample
 	lastGCAt        time.Time
 	lastGCDuration  time.Duration // of the last forced collection
-	collecting      bool          // a forced collection is running
+	forcedGCRunning bool          // a forced collection is running
 	shedding        bool
 	notifyScheduled bool // OnWorkChange will be called again soon
 
@@ -98,9 +98,9 @@ type WorkKind struct {
 	bytesPerUnit int64
 	// olderInFlight and newerInFlight are values of inFlight taken at least
 	// memoryRampUpTime apart. sampledAt is the time of newerInFlight.
-	olderInFlight, newerInFlight int64
-	sampledAt                    time.Time
-	maxInFlight                  atomic.Int64 // the most that fits in memory
+	olderInFlightSample, newerInFlightSample int64
+	sampledAt                                time.Time
+	maxInFlight                              atomic.Int64 // the most that fits in memory
 	// remeasureThreshold is the in-flight count, halfway to maxInFlight, at
 	// which memory is measured again. It is guarded by the Monitor's lock.
 	remeasureThreshold int64
@@ -131,7 +131,7 @@ func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.opts.Limit, m.maxLiveBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
-	m.measureLocked()
+	m.measureMemoryLocked()
 }
 
 // AddWorkKind registers a kind of work, such as HTTP requests or TCP sessions,
@@ -144,7 +144,7 @@ func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.workKinds = append(m.workKinds, k)
-	m.measureLocked()
+	m.measureMemoryLocked()
 	return k
 }
 
@@ -156,7 +156,7 @@ func (m *Monitor) MeasureAfterEachGC() {
 	}
 	runtime.AddCleanup(new([16]byte), func(m *Monitor) {
 		if m.mu.TryLock() { // else another goroutine is measuring
-			m.measureLocked()
+			m.measureMemoryLocked()
 			m.mu.Unlock()
 		}
 		m.MeasureAfterEachGC()
@@ -170,7 +170,7 @@ func (m *Monitor) Close() { m.closed.Store(true) }
 // measureLocked reads the amount of live memory, recomputes the allowance of
 // each kind of work, and sheds load if too much is live. The caller must hold
 // m.mu.
-func (m *Monitor) measureLocked() {
+func (m *Monitor) measureMemoryLocked() {
 	if m.opts.Limit > 0 {
 		metrics.Read(m.runtimeMetrics)
 		live, rampingUp, work := int64(0), int64(0), int64(0)
@@ -180,7 +180,7 @@ func (m *Monitor) measureLocked() {
 		for _, k := range m.workKinds {
 			inFlight := k.inFlight.Load()
 			work += inFlight
-			rampingUp += k.recentlyStarted(inFlight) * k.bytesPerUnit
+			rampingUp += k.recentlyStartedCount(inFlight) * k.bytesPerUnit
 		}
 		for _, k := range m.workKinds {
 			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerUnit
@@ -191,7 +191,7 @@ func (m *Monitor) measureLocked() {
 		}
 		m.updateGCLimit(live)
 		if excessBytes := live - m.maxLiveBytes; excessBytes > 0 {
-			m.shedLocked(excessBytes, work)
+			m.shedLoadLocked(excessBytes, work)
 		}
 	}
 	m.notifyWorkLocked()
@@ -211,11 +211,11 @@ const memoryRampUpTime = time.Second
 // recentlyStarted estimates how many of the inFlight units started so recently
 // that they may not have reached their full memory use. The caller must hold
 // the Monitor's lock.
-func (k *WorkKind) recentlyStarted(inFlight int64) int64 {
+func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(k.sampledAt) >= memoryRampUpTime {
-		k.olderInFlight, k.newerInFlight, k.sampledAt = k.newerInFlight, inFlight, now
+		k.olderInFlightSample, k.newerInFlightSample, k.sampledAt = k.newerInFlightSample, inFlight, now
 	}
-	return max(inFlight-k.olderInFlight, 0)
+	return max(inFlight-k.olderInFlightSample, 0)
 }
 
 // updateGCLimit sets the garbage collector's memory limit according to live,
@@ -237,7 +237,7 @@ func (m *Monitor) updateGCLimit(live int64) {
 // shedLocked starts resetting tunnels because live memory exceeds the maximum
 // by excessBytes. The argument work is the total number of in-flight units of
 // work. The caller must hold m.mu.
-func (m *Monitor) shedLocked(excessBytes, work int64) {
+func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	if work == 0 { // m.workKinds may still be empty
 		return
 	}
@@ -301,7 +301,7 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	if k.fitsInMemory() {
 		if m.mu.TryLock() { // else another goroutine is doing this
 			if k.inFlight.Load() > k.remeasureThreshold {
-				m.measureLocked()
+				m.measureMemoryLocked()
 			} else {
 				m.notifyWorkLocked()
 			}
@@ -324,17 +324,17 @@ func (m *Monitor) tryForceGC() bool {
 	if !m.mu.TryLock() {
 		return false
 	}
-	if m.collecting || began.Sub(m.lastGCAt) <= forcedGCDelayFactor*m.lastGCDuration {
+	if m.forcedGCRunning || began.Sub(m.lastGCAt) <= forcedGCDelayFactor*m.lastGCDuration {
 		m.mu.Unlock()
 		return false
 	}
-	m.collecting = true
+	m.forcedGCRunning = true
 	m.mu.Unlock()
 	runtime.GC()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.collecting, m.lastGCAt = false, time.Now()
+	m.forcedGCRunning, m.lastGCAt = false, time.Now()
 	m.lastGCDuration = m.lastGCAt.Sub(began)
-	m.measureLocked()
+	m.measureMemoryLocked()
 	return true
 }

@@ -31,7 +31,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r := NewMonitor(Options{Limit: limit, FairShare: NewFairShare(func() []Connection {
 		return []Connection{{Client: "another", Remote: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others}}
 	})})
-	r.collecting = true // disable forced collections
+	r.forcedGCRunning = true // disable forced collections
 	var inFlight atomic.Int64
 	k := r.AddWorkKind(32<<10, &inFlight)
 	begin := func() (n int64) {
@@ -52,7 +52,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(0)
 	runtime.GC()
 	r.mu.Lock()
-	r.measureLocked()
+	r.measureMemoryLocked()
 	r.mu.Unlock()
 	if n := begin(); n != limit/guaranteedWorkBytes {
 		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedWorkBytes)

@@ -95,7 +95,7 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 
 // unapplied returns a description of the delayed empty configuration, or nil if
 // there is none.
-func (w *emptyConfigGuard) unapplied() []config.UnappliedResource {
+func (w *emptyConfigGuard) unappliedResources() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.delayedConfig.Resource == "" {

@@ -54,16 +54,17 @@ func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &emptyConfigGuard{log: slog.New(slog.DiscardHandler), delay: emptyConfigDelay}
-				if w.remainingDelay(full, full, 1) != 0 || len(w.unapplied()) != 0 {
+				if w.remainingDelay(full, full, 1) != 0 || len(w.unappliedResources()) != 0 {
 					t.Fatal("a configuration that is whole is held back")
 				}
-				if wait := w.remainingDelay(full, c.next, 1); wait != emptyConfigDelay || len(w.unapplied()) != 1 {
+				if wait := w.remainingDelay(full, c.next, 1); wait != emptyConfigDelay ||
+					len(w.unappliedResources()) != 1 {
 					t.Fatalf("held back for %v", wait)
 				}
 				c.event(w)
 				if got := w.remainingDelay(full, c.next, 2) == 0; got != c.wantActive ||
-					(len(w.unapplied()) == 0) != c.wantActive {
-					t.Errorf("in force: %v, behind: %v", got, w.unapplied())
+					(len(w.unappliedResources()) == 0) != c.wantActive {
+					t.Errorf("in force: %v, behind: %v", got, w.unappliedResources())
 				}
 			})
 		})

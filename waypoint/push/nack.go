@@ -27,7 +27,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	latest := u.latestConfig
 	u.mu.Unlock()
 	if latest != nil &&
-		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.Active.Load(), latest, u.XDS.Status().Streams) {
+		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
 		u.wakeup.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
@@ -36,7 +36,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyConfigGuard.unapplied(), u.latestUnapplied()...) {
+	for _, x := range append(u.emptyConfigGuard.unappliedResources(), u.latestUnappliedResources()...) {
 		if x.TypeURL != typeURL || !x.UsesLastGood && !x.NotifyIstiod {
 			continue
 		}
@@ -63,7 +63,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 
 // latestUnapplied returns the parts of the most recently compiled configuration
 // that could not be applied.
-func (u *Updater) latestUnapplied() []config.UnappliedResource {
+func (u *Updater) latestUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.FaultReport().UnappliedResources
@@ -130,7 +130,7 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.latestConfig == u.Active.Load() {
+	if u.latestConfig == u.ActiveConfig.Load() {
 		u.activeReport = u.compiler.FaultReport()
 	}
 	return u.activeReport
@@ -140,7 +140,7 @@ func (u *Updater) activeConfigReport() *config.Report {
 // a delayed empty configuration, parts that fail closed or use their last good
 // version, and resources that were rejected entirely.
 func (u *Updater) unappliedResources() []config.UnappliedResource {
-	out := append(u.emptyConfigGuard.unapplied(), u.activeConfigReport().UnappliedResources...)
+	out := append(u.emptyConfigGuard.unappliedResources(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {

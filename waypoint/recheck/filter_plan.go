@@ -56,7 +56,7 @@ func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
 
 // SameStages reports whether two plans have the same rejecting filters (guards)
 // and mutating filters (transformers) in the same order.
-func SameStages(a, b *FilterPlan) bool {
+func SameNonPolicyFilters(a, b *FilterPlan) bool {
 	return slices.Equal(a.orEmpty().stages, b.orEmpty().stages)
 }
 
@@ -70,7 +70,7 @@ func (p *FilterPlan) orEmpty() *FilterPlan {
 // Connection decides what happens to an open connection after a configuration
 // push. It compares the plan of the network filters that admitted the
 // connection with the current plan.
-func Connection(old, current *FilterPlan, c *filter.Conn) Result {
+func CheckConnection(old, current *FilterPlan, c *filter.Conn) Result {
 	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})

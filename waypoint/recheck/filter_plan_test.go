@@ -103,7 +103,7 @@ func TestRequestActionAfterPush(t *testing.T) {
 		current, _ := buildPlanAndAdmit(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*RequestSnapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := Request(old, current, s, FixedAttributes{}); got.Action != c.want ||
+			if got := CheckRequest(old, current, s, FixedAttributes{}); got.Action != c.want ||
 				(got.Denial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}

@@ -117,7 +117,7 @@ func repeatedFieldPath(field string, i int) string { return fmt.Sprintf("%s[%d]"
 // compileList compiles each element of list, which is the value of the named
 // repeated field. It stops at the first error, and prefixes it with the
 // element's path.
-func compileList[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
+func compileRepeatedField[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := make([]C, 0, len(list))
 	for i, m := range list {
 		c, err := compile(m)
@@ -281,7 +281,7 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 		if !m.Has(f) {
 			continue
 		}
-		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleFor(f)
+		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleForField(f)
 		switch {
 		case rule.Class == xdsfields.FailClosed && rule.EnforcedElsewhere:
 			// Other such fields fail the whole chain.

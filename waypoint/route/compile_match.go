@@ -200,7 +200,7 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (valuePredicate, error) {
 			return slices.ContainsFunc(v.GetListValue().GetValues(), one)
 		}, wrapFieldError("list_match.one_of", err)
 	case *matcherv3.ValueMatcher_OrMatch:
-		tests, err := compileList("or_match.value_matchers", s.OrMatch.GetValueMatchers(), compileValueMatcher)
+		tests, err := compileRepeatedField("or_match.value_matchers", s.OrMatch.GetValueMatchers(), compileValueMatcher)
 		return func(v *structpb.Value) bool {
 			return slices.ContainsFunc(tests, func(t valuePredicate) bool { return t(v) })
 		}, err

@@ -38,7 +38,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	}
 	for i, l := range list {
 		fieldPath := repeatedFieldPath("rate_limits", i)
-		if limits[i].hits, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
+		if limits[i].hitsAddend, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
 			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
 	}
@@ -147,13 +147,13 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 			m.GetSkipIfAbsent()), nil
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
-		headers, err := compileList("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
+		headers, err := compileRepeatedField("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
 		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
-		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
+		query, err := compileRepeatedField("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
 		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
@@ -212,7 +212,8 @@ func newValueMatchAction[C any](
 func (c *compiler) compileAddressMatchAction(
 	path string, m *routev3.RateLimit_Action_RemoteAddressMatch,
 ) (rateLimitAction, error) {
-	ranges, err := compileList("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(),
+	ranges, err := compileRepeatedField("remote_address_match.address_matcher.ranges",
+		m.GetAddressMatcher().GetRanges(),
 		func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
 			a, err := netip.ParseAddr(r.GetAddressPrefix())
 			if err != nil {

@@ -16,7 +16,7 @@ type NameMatcher struct{ patterns []stringMatcher }
 // CompileNameMatcher compiles the patterns in m. An error identifies the
 // invalid pattern.
 func CompileNameMatcher(m *matcherv3.ListStringMatcher) (n NameMatcher, err error) {
-	n.patterns, err = compileList("patterns", m.GetPatterns(), compileStringMatcher)
+	n.patterns, err = compileRepeatedField("patterns", m.GetPatterns(), compileStringMatcher)
 	return n, err
 }
 

@@ -27,7 +27,7 @@ type RateLimit struct {
 
 	actions       []rateLimitAction
 	limitOverride func(x *filter.Exchange) *LimitOverride // may be nil
-	hits          *hitsAddend                             // nil means one hit
+	hitsAddend    *hitsAddend                             // nil means one hit
 }
 
 // LimitHeaderMode is x_ratelimit_option, which controls the x-ratelimit
@@ -107,12 +107,12 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 	if l.limitOverride != nil {
 		d.Limit = l.limitOverride(x)
 	}
-	if l.hits != nil {
-		n, ok := l.hits.evaluate(x)
+	if l.hitsAddend != nil {
+		n, ok := l.hitsAddend.evaluate(x)
 		if !ok {
 			return list
 		}
-		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hits.negative
+		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.negative
 	}
 	return append(list, d)
 }

@@ -52,9 +52,9 @@ type indexKey struct {
 // case-insensitive hash of the literal, so a collision only causes an extra
 // route to be tried.
 type attributeIndex struct {
-	kind   attributeKind
-	header HeaderMatch // reads the header's values
-	name   string
+	kind         attributeKind
+	headerReader HeaderMatch // reads the header's values
+	name         string
 
 	exact, prefix literalTable
 }
@@ -106,7 +106,8 @@ func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
 	if len(x.attributes) == maxIndexedAttributes {
 		return nil
 	}
-	x.attributes = append(x.attributes, attributeIndex{kind: k.kind, name: k.name, header: newHeaderMatch(k.name)})
+	x.attributes = append(x.attributes,
+		attributeIndex{kind: k.kind, name: k.name, headerReader: newHeaderMatch(k.name)})
 	return &x.attributes[len(x.attributes)-1]
 }
 
@@ -196,18 +197,18 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 		v, _, _ := h.QueryParam(p.name, message.NoDecode)
 		return p.appendCandidatesForValue(v, lists)
 	}
-	v, ok := p.header.nthValue(h, 0)
+	v, ok := p.headerReader.nthValue(h, 0)
 	if !ok {
 		return lists
 	}
-	next, more := p.header.nthValue(h, 1)
-	if more && p.header.joinsValues {
-		return p.appendCandidatesForValue(p.header.joinedValues(h), lists)
+	next, more := p.headerReader.nthValue(h, 1)
+	if more && p.headerReader.joinsValues {
+		return p.appendCandidatesForValue(p.headerReader.joinedValues(h), lists)
 	}
 	lists = p.appendCandidatesForValue(v, lists)
 	for i := 2; more; i++ {
 		lists = p.appendCandidatesForValue(next, lists)
-		next, more = p.header.nthValue(h, i)
+		next, more = p.headerReader.nthValue(h, i)
 	}
 	return lists
 }

@@ -6,12 +6,12 @@ import (
 )
 
 // A HelloKind classifies the first bytes of a connection with respect to TLS.
-type HelloKind uint8
+type TLSDetectionResult uint8
 
 // The possible results of TLS inspection.
 const (
 	// NotTLS means that the client uses another protocol or has sent nothing.
-	NotTLS HelloKind = iota
+	NotTLS TLSDetectionResult = iota
 	// TLS means that a ClientHello was parsed.
 	TLS
 	// UnreadableHello means that the input starts like TLS but is not a
@@ -22,7 +22,7 @@ const (
 // Hello is the result of inspecting a client's TLS ClientHello (RFC 8446,
 // 4.1.2).
 type Hello struct {
-	Kind HelloKind
+	Kind TLSDetectionResult
 	// ServerName is the SNI, in lower case as in Envoy, or "" if there is none.
 	// With Encrypted Client Hello it is the outer name.
 	ServerName string

@@ -108,7 +108,7 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 
 // Transferred records that n bytes were read or written. Calls for one Buffer
 // must not overlap.
-func (f *Buffer) Transferred(n int) {
+func (f *Buffer) RecordTransfer(n int) {
 	if f == nil {
 		return
 	}

@@ -21,7 +21,7 @@ func (k *fakeBuffer) enableAutotuning() bool { k.fixed = false; return true }
 
 func (k *fakeBuffer) transfer(f *Buffer) {
 	for range 10 {
-		if f.Transferred(maxBytesBetweenChecks); !k.fixed {
+		if f.RecordTransfer(maxBytesBetweenChecks); !k.fixed {
 			k.bytes = min(2*k.bytes, 4<<20)
 		}
 	}
@@ -67,7 +67,7 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.Transferred(maxBytesBetweenChecks); b.TotalBytes() != 0 {
+	if last.RecordTransfer(maxBytesBetweenChecks); b.TotalBytes() != 0 {
 		t.Errorf("%d bytes are counted after all sockets were closed", b.TotalBytes())
 	}
 }

@@ -28,7 +28,7 @@ const unlimitedHelloTimeout = 24 * time.Hour
 // Usually only logs need the server name. A policy may also need it, if the
 // policy is newer than the session or the client was silent during inspection.
 // The network filters then run again, and may end the session.
-func (s *Session) inspectHello(o *sniff.Inspector) {
+func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if s.helloTimeout == 0 {
 		return
 	}

@@ -49,7 +49,7 @@ func TestFiltersRunOnce(t *testing.T) {
 		calls := 0
 		m.tcp.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			if calls++; c.Admitted || c.WantedDetails != telemetry.WantReasons {
+			if calls++; c.Admitted || c.NeededLogDetails != telemetry.WantReasons {
 				m.t.Errorf("the filter sees %+v", c)
 			}
 			return nil
@@ -201,7 +201,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.MemoryGate = exhaustedMemoryGate(&m.env.Stats.Active)
+			m.env.MemoryAdmission = exhaustedMemoryAdmission(&m.env.Stats.Active)
 			m.setFilters(newFixedPolicy("all", allowed))
 			m.startSession()
 			m.checkState(resetMarker, noConnMarker, log)
@@ -211,7 +211,7 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 
 // exhaustedMemoryGate returns a memory gate that rejects all work, as long as
 // the simulated clock does not advance.
-func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
+func exhaustedMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})

@@ -288,7 +288,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if !p.isAllow() {
 		t.NotValues = nil
 	}
-	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.compileTarget())
+	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.targetForCompiling())
 	if err != nil {
 		return // reported by checkValidity
 	}
@@ -344,7 +344,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 // request and an ALLOW policy, this means that any client may send the request.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
 	return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
-		m, err := a.CompileMatcher(l.compileTarget())
+		m, err := a.CompileMatcher(l.targetForCompiling())
 		return err == nil && m.Match(r)
 	})
 }

@@ -115,7 +115,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 // checkAuthenticationValidity reports ra if istiod would reject it. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
-	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.compileTarget())
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.targetForCompiling())
 	if err == nil {
 		return false
 	}

@@ -19,7 +19,7 @@ import (
 const gatewayGroup = "gateway.networking.k8s.io"
 
 // checkMesh checks each policy against the mesh resources that it applies to.
-func (l *linter) checkMesh() {
+func (l *linter) checkPoliciesAgainstMesh() {
 	m := l.manifests.Mesh
 	m.Policies = l.manifests.IstioPolicies()
 	l.findPolicyEnforcers = m.Enforcements()
@@ -32,7 +32,7 @@ func (l *linter) checkMesh() {
 		if l.hasUnknownEnforcer(p, &e) {
 			unplaced = append(unplaced, p)
 		}
-		l.checkServices(p)
+		l.checkTargetedServicePorts(p)
 		l.checkSelectorDenyOnTCP(p)
 		l.checkMeshWideAllowAll(p)
 		l.checkClientAddresses(p)
@@ -317,7 +317,7 @@ func (p *lintedPolicy) targetsIngressGateway() bool {
 }
 
 // checkServices checks p against the ports of the Services that it targets.
-func (l *linter) checkServices(p *lintedPolicy) {
+func (l *linter) checkTargetedServicePorts(p *lintedPolicy) {
 	for i, ref := range p.targetRefs {
 		s := l.manifests.Service(ref)
 		if s == nil || slices.Contains(p.targetRefs[:i], ref) {
@@ -619,7 +619,7 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 
 // checkValidity validates the annotations of each policy and compiles the
 // policy for its target, as istiod would.
-func (l *linter) checkValidity() {
+func (l *linter) checkIstiodAcceptsPolicies() {
 	known := Rules()
 	for _, p := range l.policies {
 		if text, dry := p.Annotations[istio.DryRun]; dry {
@@ -640,7 +640,7 @@ func (l *linter) checkValidity() {
 			continue // already has a more specific error
 		}
 		one := p.Policy.Policy
-		t := l.compileTarget()
+		t := l.targetForCompiling()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
 		// Waypoints do not enforce this policy, but the same API validation
 		// applies.

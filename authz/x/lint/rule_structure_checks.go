@@ -28,7 +28,7 @@ func (l *linter) checkRuleStructure() {
 		l.checkContradictions(p)
 	}
 	if !l.verifyingFix {
-		l.checkAdditiveAllows()
+		l.checkSplitAllowPolicies()
 	}
 }
 
@@ -186,7 +186,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 			continue
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
-			return !p.hasRulesForExcludedValues(&t)
+			return !p.matchesNotValuesElsewhere(&t)
 		}) {
 			continue
 		}
@@ -209,7 +209,7 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 // hasRulesForExcludedValues reports whether every value that t excludes is
 // listed as a positive value elsewhere in p. If so, the author has considered
 // both cases.
-func (p *lintedPolicy) hasRulesForExcludedValues(t *dnf.Constraint) bool {
+func (p *lintedPolicy) matchesNotValuesElsewhere(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
 			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
@@ -222,7 +222,7 @@ func (p *lintedPolicy) hasRulesForExcludedValues(t *dnf.Constraint) bool {
 // checkContradictions reports the rule alternatives of policy p that no request
 // can match.
 func (l *linter) checkContradictions(p *lintedPolicy) {
-	pr := newRuleRelationProver(l.compileTarget())
+	pr := newRuleRelationProver(l.targetForCompiling())
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
@@ -344,7 +344,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 
 // checkAdditiveAllows reports pairs of ALLOW policies for the same target in
 // which one restricts only the clients and the other only the operations.
-func (l *linter) checkAdditiveAllows() {
+func (l *linter) checkSplitAllowPolicies() {
 	const listed = 5 // maximum findings per policy
 	only := map[*policyGroup]map[string][]*lintedPolicy{}
 	for _, p := range l.policies {

@@ -235,7 +235,7 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		r.recordIgnoredInput(at, "Envoy configuration", "has no filter chains")
 	}
 	r.collectErrors(at, "", &e.objectDecoder)
-	r.set.FilterChains = append(r.set.FilterChains, e.chains...)
+	r.resultSet.FilterChains = append(r.resultSet.FilterChains, e.chains...)
 }
 
 // readDumpSection reads the listeners in one section of a config_dump. For a

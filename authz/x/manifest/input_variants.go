@@ -120,36 +120,36 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVari
 	var out []InputVariant
 	done := map[string]bool{}
 	for {
-		first := dir // if dir is set, the loop runs once
+		variantDir := dir // if dir is set, the loop runs once
 		for _, f := range v.dirs {
 			if dir == "" && !done[f] {
-				first = f
+				variantDir = f
 				break
 			}
 		}
-		if first == "" || dir != "" && len(out) > 0 {
+		if variantDir == "" || dir != "" && len(out) > 0 {
 			return out, nil
 		}
 		// Also match by path suffix, so that one name works for two checkouts
 		// of a repository.
-		if first = filepath.Clean(first); dir != "" {
+		if variantDir = filepath.Clean(variantDir); dir != "" {
 			if i := slices.IndexFunc(v.dirs, func(f string) bool {
-				return strings.HasSuffix(f, string(filepath.Separator)+first)
+				return strings.HasSuffix(f, string(filepath.Separator)+variantDir)
 			}); i >= 0 {
-				first = v.dirs[i]
+				variantDir = v.dirs[i]
 			}
 		}
-		if !slices.Contains(v.dirs, first) {
-			return nil, &UnknownVariantError{first, slices.Sorted(slices.Values(v.dirs))}
+		if !slices.Contains(v.dirs, variantDir) {
+			return nil, &UnknownVariantError{variantDir, slices.Sorted(slices.Values(v.dirs))}
 		}
-		set, taken, err := v.load(paths, o, first)
+		set, taken, err := v.load(paths, o, variantDir)
 		if err != nil {
 			return nil, err
 		}
 		for _, f := range taken {
 			done[f] = true
 		}
-		if out = append(out, InputVariant{Dir: first, Set: set}); len(out) > maxVariants {
+		if out = append(out, InputVariant{Dir: variantDir, Set: set}); len(out) > maxVariants {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
 				"resources; run the command on each directory separately")
 		}
@@ -215,12 +215,12 @@ func divergingPrefixes(a, b string) (string, string) {
 // load loads the input variant in the directory named by the argument first,
 // together with every directory that is compatible with it. It also returns the
 // list of directories that it included.
-func (v *variantLoader) load(paths []string, o Options, first string) (*Set, []string, error) {
+func (v *variantLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
-		taken, left := []string{first}, map[string]bool{}
+		taken, left := []string{variantDir}, map[string]bool{}
 		for _, f := range v.dirs {
 			switch {
-			case f == first:
+			case f == variantDir:
 			case slices.ContainsFunc(taken, func(t string) bool { return v.conflictingDirPairs[[2]string{t, f}] }):
 				left[f] = true
 			default:

@@ -101,15 +101,15 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	}
 	config := &meshconfig.MeshConfig{}
 	p.decodeProto(path, n, config, true)
-	if r.set.MeshConfig != nil {
-		if !sameMeshConfig(r.set.MeshConfig, config) {
+	if r.resultSet.MeshConfig != nil {
+		if !sameMeshConfig(r.resultSet.MeshConfig, config) {
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				msgPassOnlyAppliedManifests)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return
 	}
-	r.set.MeshConfig, r.meshConfigLocation = config, at
+	r.resultSet.MeshConfig, r.meshConfigLocation = config, at
 }
 
 // policyRelevantFields lists the MeshConfig fields that affect authorization.

@@ -42,7 +42,7 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 		portModes: map[string]string{},
 	}
 	if literalOrEmpty(namespace) == "" && r.options.SkipUnreadableInput {
-		r.recordSkipped(SkippedInput{
+		r.recordSkippedInput(SkippedInput{
 			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders,
 		}, n.toJSON())
 		return
@@ -53,10 +53,10 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 			p.portModes[m.name] = m.value.stringField("mode")
 		}
 	}
-	if r.set.peerAuthentications == nil {
-		r.set.peerAuthentications = map[string][]peerAuthentication{}
+	if r.resultSet.peerAuthentications == nil {
+		r.resultSet.peerAuthentications = map[string][]peerAuthentication{}
 	}
-	r.set.peerAuthentications[namespace] = append(r.set.peerAuthentications[namespace], p)
+	r.resultSet.peerAuthentications[namespace] = append(r.resultSet.peerAuthentications[namespace], p)
 }
 
 // MTLSModes returns the mutual TLS modes that a port of the workload w may
@@ -117,10 +117,10 @@ const (
 // savePodAnnotations saves the pod annotations before resolveWaypoints discards
 // them.
 func (r *manifestReader) savePodAnnotations() {
-	r.set.podAnnotations = map[istio.Object]labels{}
-	for i := range r.set.meshDetails.workloads {
-		if w := &r.set.meshDetails.workloads[i]; len(w.annotations) > 0 {
-			r.set.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
+	r.resultSet.podAnnotations = map[istio.Object]labels{}
+	for i := range r.resultSet.meshDetails.workloads {
+		if w := &r.resultSet.meshDetails.workloads[i]; len(w.annotations) > 0 {
+			r.resultSet.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
 		}
 	}
 }

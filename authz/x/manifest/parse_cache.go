@@ -51,16 +51,16 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 // returns that message. Only messages that decode successfully are cached.
 // Their nodes are then emptied, because in a large directory they would take up
 // half of the cache.
-func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, into M, decode func(M) bool) M {
+func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, msg M, decode func(M) bool) M {
 	if c == nil || n == nil {
-		decode(into)
-		return into
+		decode(msg)
+		return msg
 	}
 	if known, ok := c.decodedSpecs[n].(M); ok {
 		return known
 	}
-	if decode(into) {
-		c.decodedSpecs[n], n.members = into, nil
+	if decode(msg) {
+		c.decodedSpecs[n], n.members = msg, nil
 	}
-	return into
+	return msg
 }

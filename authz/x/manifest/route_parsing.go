@@ -22,7 +22,8 @@ var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n
 // by label.
 func (r *manifestReader) readClassicGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
-		r.set.meshDetails.classicGatewaySelectors = append(r.set.meshDetails.classicGatewaySelectors, selector)
+		r.resultSet.meshDetails.classicGatewaySelectors = append(r.resultSet.meshDetails.classicGatewaySelectors,
+			selector)
 	}
 }
 
@@ -151,9 +152,9 @@ func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
 		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
-		r.set.meshDetails.routes[to] = append(r.set.meshDetails.routes[to], &one)
+		r.resultSet.meshDetails.routes[to] = append(r.resultSet.meshDetails.routes[to], &one)
 		if mesh && len(one.Gateways) > 0 {
-			r.set.meshDetails.routes[to] = append(r.set.meshDetails.routes[to], &forMesh)
+			r.resultSet.meshDetails.routes[to] = append(r.resultSet.meshDetails.routes[to], &forMesh)
 		}
 	}
 }
@@ -207,10 +208,10 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 	// The rules of all routes with the same parents and hostnames compete with
 	// each other.
 	table := fmt.Sprint(gateways, parents, stringList(spec.memberValue("hostnames")))
-	if r.set.meshDetails.routeMatchesByParent[table] == nil {
-		r.set.meshDetails.routeMatchesByParent[table] = new([]routeMatch)
+	if r.resultSet.meshDetails.routeMatchesByParent[table] == nil {
+		r.resultSet.meshDetails.routeMatchesByParent[table] = new([]routeMatch)
 	}
-	competing := r.set.meshDetails.routeMatchesByParent[table]
+	competing := r.resultSet.meshDetails.routeMatchesByParent[table]
 	for _, rule := range spec.memberValue("rules").elements() {
 		matches := httpRouteMatches(rule.memberValue("matches").elements(), len(*competing))
 		*competing = append(*competing, matches...)

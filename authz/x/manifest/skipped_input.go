@@ -169,12 +169,12 @@ func hasPolicies(text []byte) bool {
 }
 
 // recordSkipped adds k to the skipped input, with a digest computed from text.
-func (r *manifestReader) recordSkipped(k SkippedInput, text []byte) {
+func (r *manifestReader) recordSkippedInput(k SkippedInput, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
 		k.placeholderNames = append(k.placeholderNames, string(m[1]))
 	}
-	r.set.SkippedInputs = append(r.set.SkippedInputs, k)
+	r.resultSet.SkippedInputs = append(r.resultSet.SkippedInputs, k)
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
@@ -198,7 +198,7 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	default:
 		return
 	}
-	r.recordSkipped(k, append(chartHelpersAndValues(file, text), text...))
+	r.recordSkippedInput(k, append(chartHelpersAndValues(file, text), text...))
 }
 
 // mentionedObjects returns the Services, Gateways and Namespaces that unparsed
@@ -222,7 +222,7 @@ func mentionedObjects(text []byte) []istio.Object {
 func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
 	r.recordOmittedInput(o.location, o.String(), problem)
 	at := r.originOf(o).FieldLocation("")
-	r.recordSkipped(SkippedInput{
+	r.recordSkippedInput(SkippedInput{
 		File: at.File, Line: at.Line, Impact: ImpactPolicy, scopes: []skippedPolicyScope{skippedPolicyScopeOf(o.node)},
 		Reason: fmt.Sprintf("has %s, in which %s", o, problem),
 	}, o.node.toJSON())
@@ -240,9 +240,11 @@ func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
 // first. It also adds the values of variables to the digests, so that a changed
 // value counts as a change to the policies that use it.
 func (r *manifestReader) finalizeSkippedInputs() {
-	slices.SortStableFunc(r.set.SkippedInputs, func(a, b SkippedInput) int { return cmp.Compare(b.Impact, a.Impact) })
-	for i := range r.set.SkippedInputs {
-		k := &r.set.SkippedInputs[i]
+	slices.SortStableFunc(r.resultSet.SkippedInputs, func(a, b SkippedInput) int {
+		return cmp.Compare(b.Impact, a.Impact)
+	})
+	for i := range r.resultSet.SkippedInputs {
+		k := &r.resultSet.SkippedInputs[i]
 		for _, name := range k.placeholderNames {
 			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.placeholderValues[name], "\x00")...))
 		}

@@ -144,7 +144,7 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 			}
 		}
 	}
-	return e.finalize(), ""
+	return e.deriveAndValidate(), ""
 }
 
 func (n *jsonFieldMapper) collectCandidates(

@@ -228,7 +228,7 @@ func (e *LogEntry) parseClusterName(name string) {
 
 // finalize derives the attributes that depend on several fields, and reports
 // whether e is a valid entry.
-func (e *LogEntry) finalize() (ok bool) {
+func (e *LogEntry) deriveAndValidate() (ok bool) {
 	if e.malformed {
 		return false
 	}

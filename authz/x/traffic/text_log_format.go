@@ -226,5 +226,5 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		rest = rest[:at]
 	}
 	f.setField(e, free, rest)
-	return e.finalize()
+	return e.deriveAndValidate()
 }

@@ -63,5 +63,5 @@ func (f *TextLogFormat) parseByPattern(line string, e *LogEntry) bool {
 	for i, value := range values[1:] {
 		f.setField(e, i, value)
 	}
-	return e.finalize()
+	return e.deriveAndValidate()
 }

@@ -83,7 +83,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 	if service := field("dst.service"); service != "-" {
 		e.ServiceHost = strings.ToLower(service)
 	}
-	if !e.finalize() {
+	if !e.deriveAndValidate() {
 		return 0
 	}
 	return r.emitEntry(&e, onEntry)

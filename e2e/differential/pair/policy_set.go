@@ -105,13 +105,13 @@ type FilterOutcome struct {
 // denies a request records its results only after it has sent the response, too
 // late for the response to include them. ResponseCodeDetails still describes
 // the denial.
-func (a *ChainOutcome) ClearUnobservable(last int, network bool) {
+func (a *ChainOutcome) ClearUnobservable(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.Filters {
 			a.Filters[i].MatchedPolicy, a.Filters[i].Result = "", ""
 		}
 	} else if !a.Allowed {
-		a.Filters[last] = FilterOutcome{}
+		a.Filters[lastFilterIndex] = FilterOutcome{}
 	}
 }
 
@@ -120,9 +120,9 @@ func (a *ChainOutcome) ClearUnobservable(last int, network bool) {
 // the decision in the chain's explanation.
 func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome, error) {
 	a := ChainOutcome{Allowed: true}
-	last := 0
+	lastFilterIndex := 0
 	for i, stage := range c.chain {
-		last = i
+		lastFilterIndex = i
 		f := &a.Filters[i]
 		if stage.Shadow != nil {
 			d := stage.Shadow.Decide(r)
@@ -138,7 +138,7 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome
 		}
 		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
 	}
-	a.ClearUnobservable(last, c.isNetworkFilter)
+	a.ClearUnobservable(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
 		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)

@@ -129,12 +129,12 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 			slow := map[*sidebyside.Side]float64{}
 			lab.ForEachSideParallel(func(s *sidebyside.Side) {
 				l := newOpenLoopClients(s)
-				l.run(time.Second) // warm up the connections
+				l.measureSlowFraction(time.Second) // warm up the connections
 				for i, fault := range tt.pods {
 					testutil.NoError(t, fault.begin(pods[s][i]))
 				}
-				first := l.run(3 * time.Second)
-				slowFraction := l.run(6 * time.Second)
+				first := l.measureSlowFraction(3 * time.Second)
+				slowFraction := l.measureSlowFraction(6 * time.Second)
 				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
 				if s == lab.Waypoint {
 					if got := countUnresponsiveEndpoints(t, s); got != len(tt.pods) {
@@ -156,7 +156,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 				if time.Now().After(end) {
 					t.Fatal("endpoints that answer again are still avoided")
 				}
-				newOpenLoopClients(lab.Waypoint).run(100 * time.Millisecond)
+				newOpenLoopClients(lab.Waypoint).measureSlowFraction(100 * time.Millisecond)
 			}
 		})
 	}
@@ -201,7 +201,7 @@ type openLoopClients [8]*http.Client
 func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
 	l := &openLoopClients{}
 	for i := range l {
-		c := s.Client().HTTP(sidebyside.ServiceAuthority, false)
+		c := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
 		l[i] = c
 	}
@@ -210,7 +210,7 @@ func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
 
 // run sends 200 requests per second for the given duration. It returns the
 // fraction that failed or took more than a second.
-func (l *openLoopClients) run(duration time.Duration) float64 {
+func (l *openLoopClients) measureSlowFraction(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)
 	took := make([]time.Duration, n)

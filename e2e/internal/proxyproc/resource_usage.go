@@ -85,28 +85,28 @@ func CPUBusyTime(cpus []int) (time.Duration, error) {
 }
 
 // Memory is the memory usage of a process, in bytes.
-type Memory struct {
+type MemoryUsage struct {
 	Resident  int64 `json:"resident"`  // VmRSS, including pages of the binary
 	Anonymous int64 `json:"anonymous"` // RssAnon: heap and stacks
 	Peak      int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
 }
 
 // MemoryOf returns the current memory usage of process pid.
-func MemoryOf(pid int) (Memory, error) {
+func MemoryOf(pid int) (MemoryUsage, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
-		return Memory{}, err
+		return MemoryUsage{}, err
 	}
-	var m Memory
+	var m MemoryUsage
 	for name, p := range map[string]*int64{"VmRSS": &m.Resident, "RssAnon": &m.Anonymous, "VmHWM": &m.Peak} {
 		_, rest, ok := strings.Cut(string(text), "\n"+name+":")
 		f := strings.Fields(rest)
 		if !ok || len(f) < 2 || f[1] != "kB" {
-			return Memory{}, fmt.Errorf("/proc/%d/status has no %s", pid, name)
+			return MemoryUsage{}, fmt.Errorf("/proc/%d/status has no %s", pid, name)
 		}
 		n, err := strconv.ParseInt(f[0], 10, 64)
 		if err != nil {
-			return Memory{}, fmt.Errorf("/proc/%d/status: %s: %w", pid, name, err)
+			return MemoryUsage{}, fmt.Errorf("/proc/%d/status: %s: %w", pid, name, err)
 		}
 		*p = n << 10
 	}

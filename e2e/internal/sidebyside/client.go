@@ -56,7 +56,7 @@ func (c *Client) OpenTunnel(authority string) (net.Conn, error) {
 
 // HTTP returns an HTTP client whose connections are tunnels to authority. If h2
 // is true, the client uses HTTP/2 with prior knowledge.
-func (c *Client) HTTP(authority string, h2 bool) *http.Client {
+func (c *Client) NewHTTPClient(authority string, h2 bool) *http.Client {
 	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.OpenTunnel(authority) }, h2)
 	c.side.t.Cleanup(client.CloseIdleConnections)
 	return client

@@ -60,7 +60,7 @@ func (c Config) Resources() (*Resources, error) {
 	if err := c.PortProtocol.applyProtocol(&r, c.Policy); err != nil {
 		return nil, err
 	}
-	if err := c.Telemetry.apply(&r); err != nil {
+	if err := c.Telemetry.applyToResources(&r); err != nil {
 		return nil, err
 	}
 	if c.EditResources != nil {

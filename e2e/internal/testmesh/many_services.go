@@ -243,7 +243,7 @@ func (m *ServiceResources) PrepareServiceAddition(p *ControlPlane, i int) ([]*di
 	if err != nil {
 		return nil, err
 	}
-	p.Put(e)
+	p.StoreWithoutPush(e)
 	return append(append(m.Clusters(i+1), l), workloadResources([]Workload{m.Workload(i)})...), nil
 }
 

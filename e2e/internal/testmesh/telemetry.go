@@ -47,7 +47,7 @@ func (t Telemetry) EffectiveSamplePercent() float64 {
 
 // apply converts r, which must have the default telemetry, to the resources
 // that istiod sends for the settings in t.
-func (t Telemetry) apply(r *Resources) error {
+func (t Telemetry) applyToResources(r *Resources) error {
 	var parts struct {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`
 		Tracing   struct{ Provider, Cluster, Endpoints jsonObject }       `json:"tracing"`

@@ -30,7 +30,7 @@ func validateProbe(p *corev1.Probe) error {
 // FailureThreshold consecutive failures. The initial state is neither healthy
 // nor unhealthy.
 func watchProbe(
-	ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, changed func(healthy bool, err error),
+	ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, onChange func(healthy bool, err error),
 ) {
 	if !sleep(ctx, time.Duration(p.InitialDelaySeconds)*time.Second) {
 		return
@@ -40,12 +40,12 @@ func watchProbe(
 		if err := runProbe(ctx, p, ip, c); err == nil {
 			failures = 0
 			if successes++; successes == max(p.SuccessThreshold, 1) {
-				changed(true, nil)
+				onChange(true, nil)
 			}
 		} else if ctx.Err() == nil {
 			successes = 0
 			if failures++; failures == max(p.FailureThreshold, 1) {
-				changed(false, err)
+				onChange(false, err)
 			}
 		}
 		if !sleep(ctx, time.Duration(max(p.PeriodSeconds, 1))*time.Second) {

@@ -373,7 +373,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		if f.kind == missingECDSService {
 			authority = tcpAuthority(len(tcpServices) - 1)
 		}
-		client := c.HTTP(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
+		client := c.NewHTTPClient(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
 		ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 		defer cancel()
 		if strings.HasPrefix(f.kind, "leaves") {
@@ -514,7 +514,7 @@ func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports 
 			if op == "RESPONSE_FLAGS" && x != f.envoyFlags {
 				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyFlags)
 			}
-			if x == y || known.Has(f.name, op, x, y) {
+			if x == y || known.MatchAndMarkSeen(f.name, op, x, y) {
 				continue
 			}
 			if *printDifferences {

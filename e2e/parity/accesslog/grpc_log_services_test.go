@@ -256,7 +256,7 @@ func compareLogServiceEntries(
 			}
 			for _, path := range slices.Sorted(maps.Keys(paths)) {
 				a, b := valueOrDash(envoyFields, path), valueOrDash(waypointFields, path)
-				if a == b || known.Has(f.name, logger+"."+path, a, b) {
+				if a == b || known.MatchAndMarkSeen(f.name, logger+"."+path, a, b) {
 					continue
 				}
 				if *printDifferences {

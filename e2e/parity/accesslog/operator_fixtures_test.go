@@ -19,12 +19,12 @@ const operatorFixtureFile = "testdata/operators.txt"
 // An operatorFixture is a format operator with its parameters, and the values
 // that it logs for selected requests.
 type operatorFixture struct {
-	format           string            // such as "%REQ(:METHOD)%"
-	normalizerName   string            // key of the normalizer for its values
-	leadingLines     []string          // preceding comments and blank lines
-	envoyValues      map[string]string // Envoy's JSON value, by request name
-	waypointValues   map[string]string // only where gowaypoint differs
-	differenceReason []string          // comment that explains the difference
+	format                string            // such as "%REQ(:METHOD)%"
+	normalizerName        string            // key of the normalizer for its values
+	precedingCommentLines []string          // preceding comments and blank lines
+	envoyValues           map[string]string // Envoy's JSON value, by request name
+	waypointValues        map[string]string // only where gowaypoint differs
+	differenceReason      []string          // comment that explains the difference
 }
 
 // logValueNormalizers maps each fixture class to a function that masks the
@@ -102,7 +102,7 @@ func readFixtures(t *testing.T) []*operatorFixture {
 				t.Fatalf("%s:%d: there is no class %q", operatorFixtureFile, i+1, class)
 			}
 			all = append(all, &operatorFixture{
-				format: operator, normalizerName: class, leadingLines: above, envoyValues: map[string]string{},
+				format: operator, normalizerName: class, precedingCommentLines: above, envoyValues: map[string]string{},
 				waypointValues: map[string]string{},
 			})
 			above = nil
@@ -136,7 +136,7 @@ func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 	t.Helper()
 	var b bytes.Buffer
 	for _, f := range all {
-		for _, line := range f.leadingLines {
+		for _, line := range f.precedingCommentLines {
 			b.WriteString(line + "\n")
 		}
 		b.WriteString(f.format)

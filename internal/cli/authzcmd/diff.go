@@ -285,7 +285,7 @@ func (r *diffRun) buildReport() (*variantReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.skippedFiles = r.skippedChanges(found)
+	r.skippedFiles = r.relevantSkippedFiles(found)
 	out := &variantReport{changeKey: r.skippedFiles.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
@@ -325,7 +325,7 @@ func hasChanges(found []*targetDiff) bool {
 // old and the new input. It also returns unchanged unevaluated files that apply
 // to the same target as an edited policy, because they can hide the effect of
 // the edit.
-func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
+func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {

@@ -55,7 +55,7 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 	for i := range all {
 		o := &all[i]
 		for _, a := range o.proxies {
-			if err := a.explainStages(); err != nil {
+			if err := a.explainPolicyActions(); err != nil {
 				return err
 			}
 		}
@@ -95,7 +95,7 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 // explainStages evaluates the request at the receiver's proxy and sets Stages
 // to the result of each policy action, such as DENY and ALLOW. It does nothing
 // if the request is rejected before policies are evaluated.
-func (a *proxyDecision) explainStages() error {
+func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}

@@ -33,7 +33,7 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 		return
 	}
 	other := *q
-	other.Path = lenientPath(out.Request.Path)
+	other.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
 		q.warnIfReinterpretedDenied(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
@@ -59,7 +59,7 @@ func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request,
 
 // lenientPath returns the request target as the most lenient backend would
 // interpret it: percent-decoded twice and without path parameters.
-func lenientPath(target string) string {
+func decodePathLeniently(target string) string {
 	path, query, _ := strings.Cut(target, "?")
 	for range 2 {
 		if p, err := url.PathUnescape(path); err == nil {

@@ -116,7 +116,7 @@ func conditionAttributes(key string) []string {
 // fieldsForReason returns the paths of the fields of rule r that match on the
 // given request attribute. If some of those fields have a value that appears in
 // the expected value wanted, it returns only those fields.
-func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string {
+func fieldsForReason(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {
 		if f.attribute != attribute {
@@ -124,8 +124,8 @@ func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string
 		}
 		all = append(all, f.path)
 		if slices.ContainsFunc(f.values, func(v string) bool {
-			return strings.Contains(wanted, strconv.Quote(v)) ||
-				strings.Contains(wanted, v) && isAddressAttribute(attribute)
+			return strings.Contains(expectedValue, strconv.Quote(v)) ||
+				strings.Contains(expectedValue, v) && isAddressAttribute(attribute)
 		}) {
 			exact = append(exact, f.path)
 		}

@@ -68,7 +68,7 @@ const anyZtunnel = "ztunnel"
 
 type timeStepSet []bool
 
-func (s timeStepSet) add(other timeStepSet) {
+func (s timeStepSet) addAll(other timeStepSet) {
 	for i, has := range other {
 		s[i] = s[i] || has
 	}
@@ -103,7 +103,7 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.Step) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
-	queries := h.queries()
+	queries := h.buildRangeQueries()
 	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
 		to := min(from+size, h.stepCount)
 		err := h.readStepRange(ctx, p, queries, from, to)
@@ -138,7 +138,7 @@ type rangeQuery struct {
 	handleSeries func(*model.SampleStream)
 }
 
-func (h *CallHistory) queries() (queries []rangeQuery) {
+func (h *CallHistory) buildRangeQueries() (queries []rangeQuery) {
 	var names []string
 	for _, name := range h.Namespaces {
 		names = append(names, regexp.QuoteMeta(name))
@@ -265,10 +265,10 @@ func (h *CallHistory) addProxySamples(s *model.SampleStream) {
 func (h *CallHistory) computeCallsAndGaps() {
 	scraped := make(timeStepSet, h.stepCount)
 	for steps := range maps.Values(h.scrapedSteps) {
-		scraped.add(steps)
+		scraped.addAll(steps)
 	}
 	for e, c := range h.edges {
-		scraped.add(c.stepsWithCalls)
+		scraped.addAll(c.stepsWithCalls)
 		h.Calls = append(h.Calls, traffic.ObservedCall{
 			CallEdge: e, Denied: c.anyDenied && !c.anyAllowed,
 			Count:     int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),

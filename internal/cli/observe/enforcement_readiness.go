@@ -207,10 +207,10 @@ func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers
 		if scraped[name] == nil {
 			scraped[name] = make(timeStepSet, h.stepCount)
 		}
-		scraped[name].add(h.scrapedSteps[proxy])
+		scraped[name].addAll(h.scrapedSteps[proxy])
 		for _, call := range s.calls {
 			if call.Reporter == reporter {
-				scraped[name].add(h.edges[call.CallEdge].stepsWithCalls)
+				scraped[name].addAll(h.edges[call.CallEdge].stepsWithCalls)
 			}
 		}
 	}

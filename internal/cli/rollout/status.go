@@ -66,7 +66,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	if err != nil {
 		return nil, err
 	}
-	r.checkWorkload(f.findGateway(waypoint), w)
+	r.checkWaypointPods(f.findGateway(waypoint), w)
 	f.readCrossNamespaceUsers(ctx, k, waypoint)
 	services := r.checkTraffic(f)
 	r.checkProxies(readProxyStatuses(ctx, k, namespace, w.pods))
@@ -109,7 +109,7 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 }
 
 // checkWorkload checks the number, the state and the images of the pods.
-func (r *StatusReport) checkWorkload(g *kubeObject, w *waypointWorkload) {
+func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
 	if d != nil {
@@ -156,10 +156,10 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
-	case g.isSelfManaged() && annotated != "" && annotated != image:
+	case g.isDeployedWithoutIstiod() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case !g.isSelfManaged() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+	case !g.isDeployedWithoutIstiod() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
 		hint := "If this persists, check istiod's log."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."

@@ -75,7 +75,7 @@ func TestStatusOfImages(t *testing.T) {
 	} {
 		r, gateway := &StatusReport{}, &kubeObject{}
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
-		r.checkWorkload(gateway, c.workload)
+		r.checkWaypointPods(gateway, c.workload)
 		if got := unpassedChecks(t, r); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}

@@ -39,9 +39,9 @@ func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 	}
 	for i := range f.crossNamespaceUsers {
 		o := &f.crossNamespaceUsers[i]
-		if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); o.Kind != "Namespace" {
-			r.checkWaypointBinding(o, own)
-		} else if own == here {
+		if primaryWaypoint, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); o.Kind != "Namespace" {
+			r.checkWaypointBinding(o, primaryWaypoint)
+		} else if primaryWaypoint == here {
 			r.addPassedCheck("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
 		}
 	}
@@ -82,7 +82,7 @@ func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 // o to the waypoint being checked. The argument own is the primary waypoint of
 // o. It reports whether o is labeled to use the checked waypoint, as its
 // primary or as its canary.
-func (r *StatusReport) checkWaypointBinding(o *kubeObject, own waypointRef) bool {
+func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {
 		name += " in namespace " + o.namespace()
@@ -91,7 +91,7 @@ func (r *StatusReport) checkWaypointBinding(o *kubeObject, own waypointRef) bool
 		" label and allowedRoutes."
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
-	if own != here {
+	if primaryWaypoint != here {
 		if canary, _ := labeledWaypoint(o, canaryLabel, canaryNamespaceLabel); canary != here {
 			return false
 		}

@@ -177,7 +177,7 @@ type readinessState struct {
 }
 
 // check evaluates the condition against the waypoint's Deployment and pods.
-func (r *readinessCondition) check(w *waypointWorkload) readinessState {
+func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
 	case ready > 0 && (r.isFallback || d == nil && r.image == nil):
@@ -222,19 +222,19 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 // await polls the waypoint by calling the function read until the waypoint
 // meets the condition, and writes each change of its state to log. It returns
 // an error if the timeout expires or a pod keeps failing.
-func (r *readinessCondition) await(
-	ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer,
+func (r *readinessCondition) pollUntilMet(
+	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
-		w, err := read(ctx)
+		w, err := readWorkload(ctx)
 		if r.isFallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {
 			return err
 		}
-		state := r.check(w)
+		state := r.evaluatePods(w)
 		if state.conditionMet {
 			fmt.Fprintf(log, "waypoint %s is ready (%s)\n", r.waypoint, state.message)
 			return nil

@@ -91,7 +91,7 @@ func TestAwaitReadiness(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := readinessCondition{image: new("a/new"), isFallback: c.fallback, timeout: DefaultTimeout}
 			start := time.Now()
-			err := r.await(t.Context(),
+			err := r.pollUntilMet(t.Context(),
 				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
 			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)

@@ -11,7 +11,7 @@ import (
 
 // Table formats w as text tables of routes, policies and failure causes, each
 // with at most rows rows.
-func (w *Window) Table(rows int) string {
+func (w *Window) Table(maxRows int) string {
 	var b bytes.Buffer
 	var requests, errors, denied uint64
 	for i := range w.Routes {
@@ -37,8 +37,8 @@ func (w *Window) Table(rows int) string {
 	}
 	line("REQ/S", "ERRORS", "DENIED/S", "P50", "P99", "ROUTE")
 	for i, r := range w.Routes {
-		if i == rows {
-			line("", "", "", "", "", fmt.Sprintf("… and %d more", len(w.Routes)-rows))
+		if i == maxRows {
+			line("", "", "", "", "", fmt.Sprintf("… and %d more", len(w.Routes)-maxRows))
 			break
 		}
 		line(formatRate(r.Rate), formatPercent(r.ErrorRatio), formatRate(r.DeniedRate), formatMillis(r.P50),
@@ -53,8 +53,8 @@ func (w *Window) Table(rows int) string {
 	t = tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	line("DECISIONS/S", "SINCE START", "POLICY")
 	for i, p := range w.Policies {
-		if i == rows {
-			line("", "", fmt.Sprintf("… and %d more", len(w.Policies)-rows))
+		if i == maxRows {
+			line("", "", fmt.Sprintf("… and %d more", len(w.Policies)-maxRows))
 			break
 		}
 		line(formatRate(p.DecisionsPerSecond), strconv.FormatUint(p.Decisions, 10), formatPolicy(&p))
@@ -71,8 +71,8 @@ func (w *Window) Table(rows int) string {
 	t = tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	line("FAILURES/S", "SINCE START", "CAUSE")
 	for i := range w.Failures {
-		if i == rows {
-			line("", "", fmt.Sprintf("… and %d more", len(w.Failures)-rows))
+		if i == maxRows {
+			line("", "", fmt.Sprintf("… and %d more", len(w.Failures)-maxRows))
 			break
 		}
 		f := &w.Failures[i]

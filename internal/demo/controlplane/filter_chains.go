@@ -96,9 +96,9 @@ func (b *xdsBuilder) connectAuthorityFilter() *listenerv3.Filter {
 // filters of every waypoint, those in the argument late, and then telemetry and
 // the router.
 func (b *xdsBuilder) httpConnectionManager(
-	port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter,
+	port uint16, routes *routev3.RouteConfiguration, policyFilters, lateFilters []*hcmv3.HttpFilter,
 ) *hcmv3.HttpConnectionManager {
-	filters := append(slices.Clip(policy),
+	filters := append(slices.Clip(policyFilters),
 		b.httpFilter("envoy.filters.http.grpc_stats", &grpcstatsv3.FilterConfig{
 			EmitFilterState: true, PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{
 				StatsForAllMethods: wrapperspb.Bool(false),
@@ -107,7 +107,7 @@ func (b *xdsBuilder) httpConnectionManager(
 		b.httpFilter("envoy.filters.http.fault", &faultv3.HTTPFault{}),
 		b.httpFilter("envoy.filters.http.cors", &corsv3.Cors{}),
 	)
-	filters = append(append(filters, late...),
+	filters = append(append(filters, lateFilters...),
 		b.typedStructHTTPFilter("waypoint_upstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
 			"upstream_discovery": []any{map[string]any{"workload_discovery": map[string]any{}}},
 		}),

@@ -41,7 +41,8 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 			continue
 		}
 		if r.VirtualService {
-			routes, incomplete = append(routes, withoutRanks(b.rankedRoutes(r, s, p))...), incomplete || r.Incomplete
+			routes, incomplete = append(routes, extractEnvoyRoutes(b.rankedRoutes(r, s, p))...),
+				incomplete || r.Incomplete
 			continue
 		}
 		if mergedAt < 0 {
@@ -51,8 +52,10 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 	}
 	switch {
 	case mergedAt >= 0:
-		slices.SortStableFunc(merged, func(a, b rankedRoute) int { return -slices.Compare(a.rank, b.rank) })
-		routes = slices.Insert(routes, mergedAt, withoutRanks(merged)...)
+		slices.SortStableFunc(merged, func(a, b rankedRoute) int {
+			return -slices.Compare(a.precedenceKey, b.precedenceKey)
+		})
+		routes = slices.Insert(routes, mergedAt, extractEnvoyRoutes(merged)...)
 	case len(routes) == 0 && !incomplete:
 		route := b.defaultRoute(name, s.Host(), p.Number)
 		route.GetRoute().HashPolicy = hashPolicy(b.mesh.TrafficPolicy(s, p.Number, ""))
@@ -61,7 +64,7 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 	return b.routeConfig(name, p.Number, routes, false)
 }
 
-func withoutRanks(ranked []rankedRoute) []*routev3.Route {
+func extractEnvoyRoutes(ranked []rankedRoute) []*routev3.Route {
 	var routes []*routev3.Route
 	for _, r := range ranked {
 		routes = append(routes, r.route)
@@ -121,8 +124,8 @@ func (b *xdsBuilder) defaultRetryPolicy() *routev3.RetryPolicy {
 // match, then to more header matches, and then to more query parameter matches
 // (Gateway API, HTTPRouteRule.matches).
 type rankedRoute struct {
-	rank  []int
-	route *routev3.Route
+	precedenceKey []int
+	route         *routev3.Route
 }
 
 func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *manifests.Port) []rankedRoute {
@@ -156,13 +159,13 @@ func (b *xdsBuilder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *m
 					"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault)),
 				}
 			}
-			out = append(out, rankedRoute{matchRank(&m), route})
+			out = append(out, rankedRoute{matchPrecedenceKey(&m), route})
 		}
 	}
 	return out
 }
 
-func matchRank(m *manifests.RouteMatch) []int {
+func matchPrecedenceKey(m *manifests.RouteMatch) []int {
 	kind, length, method := 0, 0, 0
 	if m.Path != nil {
 		kind, length = map[string]int{"Exact": 3, "PathPrefix": 2, "RegularExpression": 1}[m.Path.Type],

@@ -73,7 +73,7 @@ func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []s
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hosts.observe(r)
+		o.hosts.recordNamespaceAndHosts(r)
 	}
 	for _, r := range resources {
 		o.recordDefinition(r)
@@ -135,7 +135,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
 	case r.Kind == "ServiceEntry":
 		for _, host := range spec.Hosts {
-			namespace, name, _ := o.hosts.parse(host, r.Namespace)
+			namespace, name, _ := o.hosts.parseServiceHost(host, r.Namespace)
 			o.externalHosts[serviceKey(namespace, name)] = true
 		}
 	}
@@ -158,7 +158,7 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 			return
 		}
 	case "DestinationRule":
-		namespace, name, _ := o.hosts.parse(spec.Host, r.Namespace)
+		namespace, name, _ := o.hosts.parseServiceHost(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
 			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
 		}
@@ -176,7 +176,7 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 }
 
 func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
-	if namespace, name, ok := o.hosts.parse(host, defaultNamespace); ok {
+	if namespace, name, ok := o.hosts.parseServiceHost(host, defaultNamespace); ok {
 		o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: namespace, Port: port})
 	}
 }

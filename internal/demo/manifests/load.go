@@ -93,7 +93,7 @@ type meshReader struct {
 	services     []loadedService
 	pods         []*Pod
 	policies     *manifest.Set
-	warnings     warnings
+	warnings     manifestWarnings
 	hosts        hostParser
 	usesDefaults bool // the input includes the built-in manifests
 
@@ -105,7 +105,7 @@ type meshReader struct {
 	targetedServices   map[string]bool   // by Service key
 	// alternative is a waypoint that a Service would use, if none uses the
 	// demo's.
-	alternative Waypoint
+	alternativeWaypoint Waypoint
 }
 
 // Load parses files and returns the mesh that they describe. The error lists
@@ -113,8 +113,8 @@ type meshReader struct {
 func Load(files []File) (*Mesh, error) {
 	r := newReader(Waypoint{})
 	mesh, err := r.load(files)
-	if r.alternative.Name != "" {
-		return newReader(r.alternative).load(files)
+	if r.alternativeWaypoint.Name != "" {
+		return newReader(r.alternativeWaypoint).load(files)
 	}
 	return mesh, err
 }
@@ -131,7 +131,7 @@ func newReader(w Waypoint) *meshReader {
 func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
-		r.hosts.observe(d.Resource)
+		r.hosts.recordNamespaceAndHosts(d.Resource)
 		r.recordTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.

@@ -10,13 +10,13 @@ import (
 
 // warnings collects one warning per object, in the order of their first
 // problem.
-type warnings struct {
+type manifestWarnings struct {
 	objects  []string
 	problems map[string][]string
 }
 
 // add records a problem of the named object.
-func (w *warnings) add(object, format string, args ...any) {
+func (w *manifestWarnings) add(object, format string, args ...any) {
 	if w.problems == nil {
 		w.problems = map[string][]string{}
 	}
@@ -29,7 +29,7 @@ func (w *warnings) add(object, format string, args ...any) {
 }
 
 // lines returns one line per object.
-func (w *warnings) lines() []string {
+func (w *manifestWarnings) lines() []string {
 	var lines []string
 	for _, object := range w.objects {
 		lines = append(lines, object+": "+strings.Join(w.problems[object], "; "))

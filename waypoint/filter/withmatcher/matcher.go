@@ -29,7 +29,7 @@ type Matcher struct {
 // the next candidate, as in Envoy.
 type matcherNode func(x *filter.Exchange) *Action
 
-type predicate func(x *filter.Exchange) bool
+type requestPredicate func(x *filter.Exchange) bool
 
 // match returns the action for a request, or nil. m may be nil.
 func (m *Matcher) match(x *filter.Exchange) *Action {
@@ -162,7 +162,7 @@ func (c *matcherCompiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (matcherNode,
 	return func(*filter.Exchange) *Action { return action }, nil
 }
 
-func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error) {
+func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (requestPredicate, error) {
 	if single := p.GetSinglePredicate(); single != nil {
 		return compileSinglePredicate(single)
 	}
@@ -175,7 +175,7 @@ func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error)
 	if list == nil {
 		list, deciding = p.GetOrMatcher(), true
 	}
-	var parts []predicate
+	var parts []requestPredicate
 	for _, one := range list.GetPredicate() {
 		part, err := compilePredicate(one)
 		if err != nil {
@@ -193,7 +193,7 @@ func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error)
 	}, nil
 }
 
-func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (predicate, error) {
+func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (requestPredicate, error) {
 	read, err := compileInput(p.GetInput().GetTypedConfig())
 	if err != nil {
 		return nil, err

@@ -104,7 +104,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	key := ""
 	for i := 0; i < len(s.keySources) && key == ""; i++ {
-		key = extractKey(x.Request, s.keySources[i])
+		key = extractAPIKey(x.Request, s.keySources[i])
 	}
 	client, known := s.clientsByKeyHash[sha256.Sum256([]byte(key))]
 	switch {
@@ -126,7 +126,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	f.allowed.Inc()
 	if s.forwarding.GetHideCredentials() {
 		for _, p := range s.keySources {
-			removeKey(x.Request, p)
+			removeAPIKey(x.Request, p)
 		}
 	}
 	if h := s.forwarding.GetHeader(); h != "" {
@@ -143,7 +143,7 @@ func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
 	})
 }
 
-func extractKey(h *message.Head, source *keyv3.KeySource) (key string) {
+func extractAPIKey(h *message.Head, source *keyv3.KeySource) (key string) {
 	switch {
 	case source.GetHeader() != "":
 		key, _ = h.Get(strings.ToLower(source.GetHeader()))
@@ -156,7 +156,7 @@ func extractKey(h *message.Head, source *keyv3.KeySource) (key string) {
 	return key
 }
 
-func removeKey(h *message.Head, source *keyv3.KeySource) {
+func removeAPIKey(h *message.Head, source *keyv3.KeySource) {
 	switch {
 	case source.GetHeader() != "":
 		h.Fields.DelName(strings.ToLower(source.GetHeader()))

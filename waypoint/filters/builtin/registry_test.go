@@ -82,7 +82,7 @@ func httpFilterNames(chain *compiled.Chain) string {
 func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	filters, m := newTestRegistry()
 	p, report := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(t))
-	for _, r := range report.FailedParts {
+	for _, r := range report.FailClosedResources {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
 	for _, n := range report.Notes {

@@ -39,8 +39,8 @@ const (
 	outcomeInvalid negotiationOutcome = iota
 	outcomeIdentity
 	outcomeWildcard
-	outcomeUsed
-	outcomeOvershadowed // another compressor was selected
+	outcomeEncodingChosen
+	outcomeOtherEncodingChosen // another compressor was selected
 	numOutcomes
 )
 
@@ -55,8 +55,9 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
 	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"), [numOutcomes]*metrics.Counter{
 		outcomeInvalid: c("header_not_valid"), outcomeIdentity: c("header_identity"),
-		outcomeWildcard: c("header_wildcard"),
-		outcomeUsed:     c("header_compressor_used"), outcomeOvershadowed: c("header_compressor_overshadowed"),
+		outcomeWildcard:            c("header_wildcard"),
+		outcomeEncodingChosen:      c("header_compressor_used"),
+		outcomeOtherEncodingChosen: c("header_compressor_overshadowed"),
 	}}
 }
 
@@ -118,8 +119,8 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *negotiationParti
 		c.encoding, c.outcome = c.selectEncoding(x, m.acceptEncoding)
 	}
 	selected, outcome := c.encoding == m.codec.encoding, c.outcome
-	if outcome == outcomeUsed && !selected {
-		outcome = outcomeOvershadowed
+	if outcome == outcomeEncodingChosen && !selected {
+		outcome = outcomeOtherEncodingChosen
 	}
 	count.byOutcome[outcome].Inc()
 	return selected
@@ -183,5 +184,5 @@ func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 	case best.name == "*":
 		return candidates[0], outcomeWildcard
 	}
-	return best.name, outcomeUsed
+	return best.name, outcomeEncodingChosen
 }

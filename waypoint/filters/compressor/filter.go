@@ -129,18 +129,18 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 	if r != nil {
 		responsePrefix += "response."
 	}
-	if f.response, err = newDirection(o.Stats, responsePrefix, common); err != nil {
+	if f.response, err = newDirectionConfig(o.Stats, responsePrefix, common); err != nil {
 		return nil, fmt.Errorf("response_direction_config.common_config.%w", err)
 	}
 	q := c.GetRequestDirectionConfig()
-	if f.request, err = newDirection(o.Stats, base+"request.", q.GetCommonConfig()); err != nil {
+	if f.request, err = newDirectionConfig(o.Stats, base+"request.", q.GetCommonConfig()); err != nil {
 		return nil, fmt.Errorf("request_direction_config.common_config.%w", err)
 	}
 	f.request.enabled = f.request.enabled && q != nil
 	return f, nil
 }
 
-func newDirection(
+func newDirectionConfig(
 	stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig,
 ) (d directionConfig, err error) {
 	d = directionConfig{

@@ -66,8 +66,8 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
 		Named: name, library: lib, budget: o.Budget,
-		request:       o.newDirection(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
-		response:      o.newDirection(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
+		request:       o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
+		response:      o.newDirectionConfig(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
 		trailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
 	}
 	if !header.ValidToken(f.trailerPrefix) {
@@ -78,7 +78,9 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	return f, nil
 }
 
-func (o Options) newDirection(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) directionConfig {
+func (o Options) newDirectionConfig(
+	stats string, c *decompressorv3.Decompressor_CommonDirectionConfig,
+) directionConfig {
 	return directionConfig{
 		enabled:           xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
 		ignoreNoTransform: c.GetIgnoreNoTransformHeader(),

@@ -136,7 +136,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
 		return nil, wrapFieldError("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.NoteList, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
+	if f.service, f.NoteList, err = newAuthzService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
 		f.service == nil {
 		err = errors.New("grpc_service or http_service is required")
 	}
@@ -168,7 +168,7 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 		r.body = &settings
 	}
 	var err error
-	r.service, r.NoteList, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
+	r.service, r.NoteList, err = newAuthzService(s.GetGrpcService(), s.GetHttpService(), o)
 	return r, wrapFieldError("check_settings", err)
 }
 
@@ -184,7 +184,7 @@ type authzService interface {
 
 // newService compiles the gRPC service g or the HTTP service h, whichever is
 // set. It returns a nil service if neither is set.
-func newService(
+func newAuthzService(
 	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
 ) (s authzService, notes []string, err error) {
 	if g != nil {

@@ -106,7 +106,7 @@ func (c *session) newRequest(s direction) *procRequest {
 	c.attributeValues[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.messageSent[s] = true
+	c.sentToProcessor[s] = true
 	return q
 }
 
@@ -241,7 +241,7 @@ func (c *session) applyHeadersResponse(
 	if err != nil {
 		return false, err
 	}
-	if !c.memory.Grow(len(body)) {
+	if !c.responseMemory.Grow(len(body)) {
 		return false, rpc.ErrNoMemory
 	}
 	if early != nil && early.bypassProcessor() && !changed {
@@ -341,7 +341,7 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	if err != nil {
 		return err
 	}
-	if !c.memory.Grow(len(body)) {
+	if !c.responseMemory.Grow(len(body)) {
 		return rpc.ErrNoMemory
 	}
 	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&

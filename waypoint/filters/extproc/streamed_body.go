@@ -88,7 +88,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	f.bypassed, c.responsesIgnored[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedBytes -= queuedSize(a)
-		c.memory.Grow(-queuedSize(a))
+		c.responseMemory.Grow(-queuedSize(a))
 	}
 	c.queuedResponses[f.direction] = nil
 	// No response is awaited any more, so nothing else would end a blocked

@@ -172,7 +172,7 @@ func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, t
 	switch name := d.FullName(); {
 	case !isObject && !isArray:
 		return e.convertMessage(d, text, scalarCostPerByte*len(text))
-	case len(text) <= e.partSize:
+	case len(text) <= e.splitThresholdBytes:
 	case name == structType && isObject, name == listType && isArray:
 		return e.encodeField(d.Fields().ByNumber(1), text)
 	case name == valueType:
@@ -234,11 +234,11 @@ func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name
 // encodeField encodes the JSON value as the field f.
 func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
-	case len(value) <= e.partSize:
+	case len(value) <= e.splitThresholdBytes:
 	case f.IsMap() && value[0] == '{':
-		return e.encodeBatches(f, jsonElements(value), '{', '}')
+		return e.encodeRepeatedInBatches(f, jsonElements(value), '{', '}')
 	case f.IsList() && value[0] == '[':
-		return e.encodeBatches(f, jsonElements(value), '[', ']')
+		return e.encodeRepeatedInBatches(f, jsonElements(value), '[', ']')
 	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
 		return e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
 	}
@@ -247,7 +247,7 @@ func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value
 
 // encodeBatches encodes the items of the list or map field f, several at a
 // time.
-func (e *jsonToProtoConverter) encodeBatches(
+func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 	f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte,
 ) error {
 	batch := []byte{opening}
@@ -261,20 +261,20 @@ func (e *jsonToProtoConverter) encodeBatches(
 		return err
 	}
 	for item := range items {
-		if len(batch)+len(item) > e.partSize {
+		if len(batch)+len(item) > e.splitThresholdBytes {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		var err error
 		flat := false
-		if len(batch) == 1 && len(item) <= e.partSize { // Items must stay in order.
+		if len(batch) == 1 && len(item) <= e.splitThresholdBytes { // Items must stay in order.
 			e.out, flat = appendFlatObject(e.out, f, item)
 		}
 		switch {
 		case flat:
 			err = e.reserveOutput()
-		case len(item) <= e.partSize:
+		case len(item) <= e.splitThresholdBytes:
 			batch = append(append(batch, item...), ',')
 		case f.IsMap():
 			err = e.encodeMapEntry(f, item)

@@ -62,7 +62,7 @@ func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedC
 	if err != nil {
 		t.Fatal(err)
 	}
-	transcoder.partSize = partSize
+	transcoder.splitThresholdBytes = partSize
 	c, _ := transcoder.matchRequest(New("POST", "/a.Forest/Put"+query).Request)
 	return c
 }

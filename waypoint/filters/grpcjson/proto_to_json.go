@@ -115,7 +115,7 @@ func (p *protoToJSONConverter) convertMessage(
 // field is omitted from JSON.
 func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureCostPerByte
-	if f.Message() == nil && len(wire) > 2*p.partSize {
+	if f.Message() == nil && len(wire) > 2*p.splitThresholdBytes {
 		// It is a long string, because lists come in small batches.
 		cost = scalarCostPerByte
 	}
@@ -159,7 +159,7 @@ func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wi
 	switch name := d.FullName(); {
 	case size != len(wire):
 		return errMalformed
-	case size <= p.partSize:
+	case size <= p.splitThresholdBytes:
 	case name == structType, name == listType:
 		return p.writeRepeated(d.Fields().ByNumber(1), wire)
 	case name == valueType:
@@ -269,12 +269,13 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 			continue
 		}
 		var err error
-		if len(batch)+len(w.encoded) > p.partSize {
+		if len(batch)+len(w.encoded) > p.splitThresholdBytes {
 			err = flush()
 		}
 		switch {
 		case err != nil:
-		case len(w.payload) <= p.partSize, f.Kind() == protoreflect.StringKind, f.Kind() == protoreflect.BytesKind:
+		case len(w.payload) <= p.splitThresholdBytes, f.Kind() == protoreflect.StringKind,
+			f.Kind() == protoreflect.BytesKind:
 			batch = append(batch, w.encoded...)
 		case f.IsMap():
 			err = p.writeMapEntry(f, w.payload)
@@ -283,7 +284,7 @@ func (p *protoToJSONConverter) writeRepeated(f protoreflect.FieldDescriptor, wir
 			err = p.writeMessage(f.Message(), w.payload)
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
-				n := packedPrefixLen(f.Kind(), packed, p.partSize)
+				n := packedPrefixLen(f.Kind(), packed, p.splitThresholdBytes)
 				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
 				err = flush()
 			}

@@ -70,7 +70,7 @@ type callState struct {
 
 var callStatePool = sync.Pool{New: func() any {
 	c := &callState{}
-	c.request.begun, c.response.begun = &c.messages.Requests, &c.messages.Responses
+	c.request.startedFrames, c.response.startedFrames = &c.messages.Requests, &c.messages.Responses
 	return c
 }}
 
@@ -115,8 +115,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 // A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
 // start in a body.
 type frameCounter struct {
-	begun                 *atomic.Uint64
-	head                  [5]byte
+	startedFrames         *atomic.Uint64
+	framePrefix           [5]byte
 	prefixLen             int    // bytes received of the frame prefix
 	remainingMessageBytes uint32 // unread bytes of the current message
 }
@@ -136,15 +136,15 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		if f.prefixLen == 0 {
 			begun++
 		}
-		n := copy(f.head[f.prefixLen:], p)
+		n := copy(f.framePrefix[f.prefixLen:], p)
 		f.prefixLen += n
 		p = p[n:]
-		if f.prefixLen == len(f.head) {
-			f.remainingMessageBytes, f.prefixLen = binary.BigEndian.Uint32(f.head[1:]), 0
+		if f.prefixLen == len(f.framePrefix) {
+			f.remainingMessageBytes, f.prefixLen = binary.BigEndian.Uint32(f.framePrefix[1:]), 0
 		}
 	}
 	if begun > 0 {
-		f.begun.Add(begun)
+		f.startedFrames.Add(begun)
 	}
 	return body, nil
 }

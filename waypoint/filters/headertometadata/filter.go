@@ -100,14 +100,14 @@ func compileRule(c *configv3.Config_Rule) (rule, error) {
 		return r, errors.New("on_header_missing: value is required")
 	}
 	var err error
-	if r.onPresent, err = compileEntry(c.GetOnHeaderPresent()); err != nil {
+	if r.onPresent, err = compileMetadataEntry(c.GetOnHeaderPresent()); err != nil {
 		return r, fmt.Errorf("on_header_present: %w", err)
 	}
-	r.onMissing, err = compileEntry(c.GetOnHeaderMissing())
+	r.onMissing, err = compileMetadataEntry(c.GetOnHeaderMissing())
 	return r, err
 }
 
-func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
+func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // the rule writes nothing in this case
 	}

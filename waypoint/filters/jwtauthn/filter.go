@@ -82,10 +82,10 @@ type httpFilter struct {
 	shared   *sharedState
 	counters *filterCounters
 
-	providers           map[string]*provider
-	soleProvider        *provider      // nil unless there is exactly one provider
-	tokenLocations      tokenLocations // token locations of all providers
-	tokenDerivedHeaders []string       // headers that are set from tokens
+	providers              map[string]*provider
+	onlyConfiguredProvider *provider      // nil unless there is exactly one provider
+	tokenLocations         tokenLocations // token locations of all providers
+	tokenDerivedHeaders    []string       // headers that are set from tokens
 
 	rules                     []requirementRule
 	requirementsByName        map[string]*requirement // requirement_map
@@ -158,7 +158,7 @@ func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimOutput.headerNames...)
 		configs = append(configs, all[name])
 		if len(all) == 1 {
-			f.soleProvider = p
+			f.onlyConfiguredProvider = p
 		}
 	}
 	f.tokenLocations = newTokenLocations(configs...)

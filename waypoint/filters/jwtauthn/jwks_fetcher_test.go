@@ -86,7 +86,9 @@ func remoteProviderJSON(fields string) string {
 
 // onlyProviderJWKSFetcher returns the JWKS fetcher of the filter's only
 // provider.
-func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher { return f.(*httpFilter).soleProvider.fetcher }
+func onlyProviderJWKSFetcher(f filter.HTTP) *jwksFetcher {
+	return f.(*httpFilter).onlyConfiguredProvider.fetcher
+}
 
 // TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a
 // single fetch, and that a push does not cause another fetch.

@@ -154,7 +154,7 @@ func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
 	var list [typicalMaxTokens]extractedToken
 	tokens := p.locations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return c.recordFailure(c.filter.soleProvider, statusMissing)
+		return c.recordFailure(c.filter.onlyConfiguredProvider, statusMissing)
 	}
 	for i := range slices.Backward(tokens) {
 		a, s := p.verifyToken(c, &tokens[i], r.audiences)
@@ -204,7 +204,7 @@ func (r *requirement) evaluateIfPresent(c *requestVerification) verifyStatus {
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {
-		return f.soleProvider, s
+		return f.onlyConfiguredProvider, s
 	}
 	var other *provider
 	for _, name := range slices.Sorted(maps.Keys(f.providers)) {
@@ -216,7 +216,7 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 		}
 	}
 	if other == nil {
-		return f.soleProvider, statusUnknownIssuer
+		return f.onlyConfiguredProvider, statusUnknownIssuer
 	}
 	return other, statusValid
 }

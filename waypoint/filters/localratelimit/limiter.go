@@ -36,7 +36,7 @@ type descriptorLimit struct {
 }
 
 // addLimits compiles the descriptors field, given as list, into p.
-func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
+func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
 	p.limitIndexByKey = map[string]int{}
 	for i, c := range list {
 		l := descriptorLimit{shadowMode: c.GetShadowMode()}
@@ -228,7 +228,7 @@ type limitDecision struct {
 type bucketMatch struct {
 	*bucket
 	shadowMode bool
-	hits       float64
+	tokenCost  float64
 	headerMode route.LimitHeaderMode
 }
 
@@ -251,7 +251,7 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	})
 	passed := limitDecision{bucket: matches[0].bucket, headerMode: matches[0].headerMode}
 	for _, m := range matches {
-		if m.take(m.hits, now) {
+		if m.take(m.tokenCost, now) {
 			continue
 		}
 		if !m.shadowMode {
@@ -286,9 +286,9 @@ func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limi
 }
 
 func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (bucketMatch, bool) {
-	m := bucketMatch{hits: 1, headerMode: d.HeaderMode}
+	m := bucketMatch{tokenCost: 1, headerMode: d.HeaderMode}
 	if d.HasHits {
-		m.hits = float64(d.Hits)
+		m.tokenCost = float64(d.Hits)
 	}
 	var keyBuf [128]byte
 	key := appendDescriptorKey(keyBuf[:0], d.Entries)

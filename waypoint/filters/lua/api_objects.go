@@ -87,7 +87,7 @@ func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 
 // runningCall returns the script call that the Lua thread t is running. Lua API
 // objects exist only within script calls.
-func runningCall(t *vm.Thread) *scriptCall { return t.Host().(*scriptCall) }
+func runningCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
 
 // receiverData returns the data of the Lua object whose method is being called.
 // It raises an error if the data is not a T.
@@ -109,7 +109,7 @@ func receiverCall(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t
 
 // objectAccessor returns a Lua method that returns an object of the given class
 // for the same call.
-func objectAccessor(of objectClass) vm.Native {
+func objectGetterMethod(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
 		c := receiverCall(t)
 		return c.pushObject(t, of, c)
@@ -132,7 +132,7 @@ func noopMethod(*vm.Thread) int { return 0 }
 func handleMethods() vm.Library {
 	// configured returns a Lua method whose result is an object that wraps a
 	// part of the configuration.
-	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.Native {
+	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			c := receiverCall(t)
 			return c.pushObject(t, of, part(c))
@@ -161,20 +161,22 @@ func handleMethods() vm.Library {
 		"virtualHost": configured(routeClass, (*scriptCall).virtualHostMetadata),
 		"filterContext": configured(metadataClass,
 			func(c *scriptCall) *structpb.Struct { return c.filterContext }),
-		"streamInfo":           objectAccessor(streamInfoClass),
-		"connection":           objectAccessor(connectionClass),
-		"connectionStreamInfo": objectAccessor(connectionInfoClass),
+		"streamInfo":           objectGetterMethod(streamInfoClass),
+		"connection":           objectGetterMethod(connectionClass),
+		"connectionStreamInfo": objectGetterMethod(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
 			c := receiverCall(t)
-			return c.pushObject(t, statsClass, c.f.stats)
+			return c.pushObject(t, statsClass, c.filter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
 			t.SpendSteps(500) // for matching the routes again
 			receiverCall(t).x.ClearRoute()
 			return 0
 		},
-		"timestamp":       func(t *vm.Thread) int { return t.Return(vm.Number(float64(timestamp(t)))) },
-		"timestampString": func(t *vm.Thread) int { return t.Return(t.String(strconv.FormatInt(timestamp(t), 10))) },
+		"timestamp": func(t *vm.Thread) int { return t.Return(vm.Number(float64(currentTimestamp(t)))) },
+		"timestampString": func(t *vm.Thread) int {
+			return t.Return(t.String(strconv.FormatInt(currentTimestamp(t), 10)))
+		},
 
 		"base64Escape": base64Escape, "base64Decode": base64Decode,
 		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noopMethod,
@@ -189,14 +191,14 @@ func (c *scriptCall) route() *route.Route {
 
 func (c *scriptCall) routeMetadata() *structpb.Struct {
 	if r := c.route(); r != nil {
-		return c.f.metadata(r.Metadata)
+		return c.filter.ownMetadataNamespace(r.Metadata)
 	}
 	return nil
 }
 
 func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
 	if r := c.route(); r != nil && r.VirtualHost != nil {
-		return c.f.metadata(r.VirtualHost.Metadata)
+		return c.filter.ownMetadataNamespace(r.VirtualHost.Metadata)
 	}
 	return nil
 }
@@ -204,7 +206,7 @@ func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
 // resolutionMicrosecond is the value of EnvoyTimestampResolution.MICROSECOND.
 const resolutionMicrosecond = 1
 
-func timestamp(t *vm.Thread) int64 {
+func currentTimestamp(t *vm.Thread) int64 {
 	if t.OptInt(2, 0) == resolutionMicrosecond {
 		return time.Now().UnixMicro()
 	}
@@ -214,7 +216,7 @@ func timestamp(t *vm.Thread) int64 {
 func base64Escape(t *vm.Thread) int {
 	text := t.CheckString(2)
 	t.SpendSteps(len(text) / 4)
-	t.ChargeScratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	t.ChargeTemporaryMemory(len(text) + base64.StdEncoding.EncodedLen(len(text)))
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
 
@@ -223,7 +225,7 @@ func base64Escape(t *vm.Thread) int {
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
 	t.SpendSteps(len(text))
-	t.ChargeScratch(2 * len(text))
+	t.ChargeTemporaryMemory(2 * len(text))
 	text = strings.Map(func(r rune) rune {
 		switch r {
 		case ' ', '\t', '\n', '\v', '\f', '\r':

@@ -21,7 +21,7 @@ func readWholeBody(t *vm.Thread) int {
 	if c.body == nil {
 		var bytes []byte
 		var action filter.Action
-		t.Wait(func() { bytes, action = callout.ReadWholeBody(c.x, "a Lua script") })
+		t.RunUnlocked(func() { bytes, action = callout.ReadWholeBody(c.x, "a Lua script") })
 		if action != filter.Continue {
 			c.abortWith(action)
 		}

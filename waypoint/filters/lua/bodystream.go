@@ -68,7 +68,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	p, s.replacedBytes = chunk.bytes, chunk.replacementSize()
 	chunk.bytes, chunk.expired = nil, true
 	if s.err != nil {
-		if reply := c.f.handleError(s.err); reply != nil {
+		if reply := c.filter.handleError(s.err); reply != nil {
 			return nil, reply
 		}
 	}
@@ -117,7 +117,7 @@ func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitKind) int {
 func bodyChunks(t *vm.Thread) int {
 	c := receiverCall(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
-	return t.Return(t.Function(func(t *vm.Thread) int {
+	return t.Return(t.NewFunction(func(t *vm.Thread) int {
 		if _, ended := c.checkScope(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}

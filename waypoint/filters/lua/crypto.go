@@ -57,7 +57,7 @@ func bytesArg(t *vm.Thread, i int) []byte {
 		s = s[:n]
 	}
 	t.SpendSteps(len(s) / 2)
-	t.ChargeScratch(len(s))
+	t.ChargeTemporaryMemory(len(s))
 	return []byte(s)
 }
 

@@ -50,10 +50,10 @@ func (c *scriptCall) detach() {
 	head := &message.Head{}
 	head.CopyFrom(c.head)
 
-	c.pendingChanges, _ = x.Local(c.f).(*pendingChanges)
+	c.pendingChanges, _ = x.Local(c.filter).(*pendingMetadataWrites)
 	if c.pendingChanges == nil {
-		c.pendingChanges = &pendingChanges{changes: map[stateEntryKey]func(*filter.Exchange){}}
-		x.SetLocal(c.f, c.pendingChanges)
+		c.pendingChanges = &pendingMetadataWrites{changes: map[stateEntryKey]func(*filter.Exchange){}}
+		x.SetLocal(c.filter, c.pendingChanges)
 	}
 	c.x, c.head = clone, head
 }
@@ -68,7 +68,7 @@ type stateEntryKey struct {
 // pendingChanges holds the metadata and filter state that a script has written
 // while the body was streaming. The changes are applied to the request when the
 // response arrives and when the request ends.
-type pendingChanges struct {
+type pendingMetadataWrites struct {
 	mu      sync.Mutex
 	changes map[stateEntryKey]func(*filter.Exchange)
 }
@@ -97,8 +97,8 @@ func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, ap
 // applyPendingChanges updates x with the metadata and filter state that the
 // script has written while the body was streaming. It must be called on the
 // request's goroutine.
-func (f *httpFilter) applyPendingChanges(x *filter.Exchange) {
-	p, ok := x.Local(f).(*pendingChanges)
+func (f *httpFilter) applyPendingMetadata(x *filter.Exchange) {
+	p, ok := x.Local(f).(*pendingMetadataWrites)
 	if !ok {
 		return
 	}

@@ -49,8 +49,8 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	stats := newScriptStats(o.Stats)
 	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			Named: name, deps: o, stats: stats, namedPrograms: map[string]*program{},
-			filterContext: c.GetFilterContext(), clearRoute: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
+			Named: name, deps: o, stats: stats, namedPrograms: map[string]*loadedScript{},
+			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compile(c, scripts)
@@ -67,7 +67,7 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 type routeConfig struct {
 	disabled      bool
 	scriptName    string // a key of the filter's source_codes
-	program       *program
+	program       *loadedScript
 	filterContext *structpb.Struct
 }
 
@@ -76,7 +76,7 @@ func (r *routeConfig) Notes() []string {
 	if r.program == nil {
 		return nil
 	}
-	return r.program.notes
+	return r.program.unsupportedNotes
 }
 
 // A scriptCache shares a program between filters with the same name and source
@@ -85,7 +85,7 @@ func (r *routeConfig) Notes() []string {
 // globals.
 type scriptCache struct {
 	deps     *deps.Deps
-	programs filter.WeakCache[scriptKey, program]
+	programs filter.WeakCache[scriptKey, loadedScript]
 }
 
 // A scriptKey identifies a program. Its filter field is "" for a per-route
@@ -93,7 +93,7 @@ type scriptCache struct {
 type scriptKey struct{ filter, source string }
 
 // get returns the program for a data source, or nil if d is nil.
-func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
+func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, error) {
 	if d == nil {
 		return nil, nil
 	}
@@ -102,7 +102,7 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
 		return nil, err
 	}
 	source := string(text)
-	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*program, error) {
+	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*loadedScript, error) {
 		return newProgram(source, c.deps)
 	})
 }
@@ -111,14 +111,14 @@ type httpFilter struct {
 	filter.Named
 	deps               *deps.Deps
 	stats              *scriptStats
-	defaultProgram     *program // nil if only routes have a script
-	namedPrograms      map[string]*program
+	defaultProgram     *loadedScript // nil if only routes have a script
+	namedPrograms      map[string]*loadedScript
 	filterContext      *structpb.Struct
-	clearRoute         bool
+	clearRouteCache    bool
 	executions, errors *metrics.Counter
 
-	asyncCalls      atomic.Int64 // in flight
-	lastWarningUnix atomic.Int64 // Unix time in seconds
+	inFlightAsyncCalls atomic.Int64 // in flight
+	lastWarningUnix    atomic.Int64 // Unix time in seconds
 }
 
 func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
@@ -143,17 +143,17 @@ func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 // Notes lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) Notes() (notes []string) {
 	if f.defaultProgram != nil {
-		notes = append(notes, f.defaultProgram.notes...)
+		notes = append(notes, f.defaultProgram.unsupportedNotes...)
 	}
 	for _, c := range f.namedPrograms {
-		notes = append(notes, c.notes...)
+		notes = append(notes, c.unsupportedNotes...)
 	}
 	return notes
 }
 
 // programFor returns the program and the filter context for a request. As in
 // Envoy, no script runs if the route names a script that does not exist.
-func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
+func (f *httpFilter) programFor(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*routeConfig); {
 	case !ok:
 		return f.defaultProgram, f.filterContext
@@ -171,20 +171,20 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if code == nil || !code.hasOnRequest {
 		return filter.Continue
 	}
-	return (&scriptCall{f: f, x: x, filterContext: context, head: x.Request}).run(code)
+	return (&scriptCall{filter: f, x: x, filterContext: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	f.applyPendingChanges(x)
+	f.applyPendingMetadata(x)
 	if code, context := f.programFor(x); code != nil && code.hasOnResponse {
-		(&scriptCall{f: f, x: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
+		(&scriptCall{filter: f, x: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
 	}
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
-func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPendingChanges(x) }
+func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPendingMetadata(x) }
 
 // warn logs a warning. It logs at most one line per second, because a script
 // runs for every request.
@@ -200,6 +200,6 @@ func (f *httpFilter) warn(text, key string, value any) {
 // name.
 const canonicalFilterName = "envoy.filters.http.lua"
 
-func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {
+func (f *httpFilter) ownMetadataNamespace(m *corev3.Metadata) *structpb.Struct {
 	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[canonicalFilterName])
 }

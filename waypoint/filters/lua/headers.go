@@ -108,7 +108,7 @@ func setHeader(t *vm.Thread, add bool) int {
 		abortf("invalid name or value of header %.100q", name)
 	case outcome == callout.ProtectedHeader && name != "content-length":
 		// setBytes updates content-length.
-		c.f.warn("ignoring a connection-level header that a Lua script set", "header", name)
+		c.filter.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
 	return 0
 }
@@ -124,7 +124,7 @@ func headerPairs(t *vm.Thread) int {
 		t.Append(lines, t.String(value))
 	})
 	done := 0
-	return t.Return(t.Function(func(t *vm.Thread) int {
+	return t.Return(t.NewFunction(func(t *vm.Thread) int {
 		if done == lines.Len() {
 			return 0
 		}
@@ -145,7 +145,7 @@ func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string))
 		}
 		n := headerOverhead + len(name) + len(text)
 		t.SpendSteps(n / 4)
-		t.ChargeScratch(n)
+		t.ChargeTemporaryMemory(n)
 		size += n
 		yield(strings.ToLower(name), text)
 	}

@@ -25,7 +25,7 @@ const (
 	// dropping one cannot change a decision.
 	maxAsyncCalls = 100
 	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
-	asyncCallSize = 16 << 10
+	asyncCallOverheadBytes = 16 << 10
 	// fallbackCallTimeout applies to an HTTP call that has no timeout and is
 	// not canceled when the client disconnects.
 	fallbackCallTimeout = 15 * time.Second
@@ -41,7 +41,7 @@ type outboundCall struct {
 	async                bool
 	keepDuplicateHeaders bool // return repeated headers as lists
 
-	program       *program // its account must outlive the call
+	program       *loadedScript // its account must outlive the call
 	reservedBytes int
 }
 
@@ -50,7 +50,7 @@ type outboundCall struct {
 func httpCall(t *vm.Thread) int {
 	c := receiverCall(t)
 	t.SpendSteps(5000)
-	o := &outboundCall{clusters: c.f.deps.Clusters, cluster: t.CheckString(2), program: c.state.program}
+	o := &outboundCall{clusters: c.filter.deps.Clusters, cluster: t.CheckString(2), program: c.state.program}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
 	}
@@ -58,7 +58,7 @@ func httpCall(t *vm.Thread) int {
 	body := t.OptString(4, "")
 	o.readOptions(t)
 	t.SpendStepsForBytes(len(body))
-	t.ChargeScratch(len(body))
+	t.ChargeTemporaryMemory(len(body))
 	o.body = []byte(body)
 
 	c.x.InjectTrace(o.head)
@@ -69,7 +69,7 @@ func httpCall(t *vm.Thread) int {
 		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
-		c.f.startAsync(o, size+len(body))
+		c.filter.startAsync(o, size+len(body))
 		return 0
 	}
 	return o.sendAndWait(t, c)
@@ -148,7 +148,7 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	var body []byte
 	var err error
 	start := time.Now()
-	t.Wait(func() {
+	t.RunUnlocked(func() {
 		err = callout.Call(c.x, o.timeout, func(ctx context.Context) (err error) {
 			head, body, err = o.send(ctx)
 			return err
@@ -215,11 +215,11 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 // startAsync sends o on a new goroutine and ignores the result. size is the
 // size of the request in bytes.
 func (f *httpFilter) startAsync(o *outboundCall, size int) {
-	if !o.reserveMemory(asyncCallSize + size) {
+	if !o.reserveMemory(asyncCallOverheadBytes + size) {
 		vm.Abort(vm.ErrMemoryLimit)
 	}
-	if f.asyncCalls.Add(1) > maxAsyncCalls {
-		f.asyncCalls.Add(-1)
+	if f.inFlightAsyncCalls.Add(1) > maxAsyncCalls {
+		f.inFlightAsyncCalls.Add(-1)
 		o.releaseMemory()
 		f.errors.Inc()
 		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
@@ -227,7 +227,7 @@ func (f *httpFilter) startAsync(o *outboundCall, size int) {
 		return
 	}
 	go func() {
-		defer f.asyncCalls.Add(-1)
+		defer f.inFlightAsyncCalls.Add(-1)
 		defer o.releaseMemory()
 		defer func() {
 			if r := recover(); r != nil {

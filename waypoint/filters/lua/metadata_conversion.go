@@ -107,6 +107,6 @@ func (c *metadataConverter) convertString(v vm.Value) string {
 
 func (c *metadataConverter) chargeBytes(bytes int) {
 	c.t.SpendSteps(bytes / 8)
-	c.t.ChargeScratch(bytes)
+	c.t.ChargeTemporaryMemory(bytes)
 	c.size += bytes
 }

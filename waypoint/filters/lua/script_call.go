@@ -19,12 +19,12 @@ import (
 
 // A scriptCall is one invocation of envoy_on_request or envoy_on_response.
 type scriptCall struct {
-	f             *httpFilter
+	filter        *httpFilter
 	x             *filter.Exchange
 	head          *message.Head
 	filterContext *structpb.Struct // returned by handle:filterContext()
 	state         *scriptState
-	task          *vm.Thread
+	luaThread     *vm.Thread
 
 	isResponse     bool
 	headersChanged bool
@@ -34,7 +34,7 @@ type scriptCall struct {
 	stream *bodyStream
 	// pendingChanges is set once the headers have been forwarded. From then on,
 	// x and head are copies.
-	pendingChanges *pendingChanges
+	pendingChanges *pendingMetadataWrites
 
 	// addedBytes is the number of bytes that the script has added to the
 	// request. entrySizes holds the part of that total for each metadata or
@@ -66,14 +66,14 @@ func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) 
 
 // run runs the script until it returns or waits for a part of the body, and
 // returns the filter's action.
-func (c *scriptCall) run(p *program) filter.Action {
+func (c *scriptCall) run(p *loadedScript) filter.Action {
 	x := c.x
-	c.f.executions.Inc()
+	c.filter.executions.Inc()
 	s, err := p.acquireState(x.Conn)
 	if err != nil {
-		return x.Reply(c.f.failureReply(err))
+		return x.Reply(c.filter.failureReply(err))
 	}
-	c.state, c.task = s, s.startTask(c)
+	c.state, c.luaThread = s, s.startTask(c)
 	waiting, err := c.resume(p.stepLimit, c.pushHandler)
 	if !waiting {
 		c.closeTask(err)
@@ -92,9 +92,9 @@ func (c *scriptCall) run(p *program) filter.Action {
 // closeTask closes the call's Lua task, which ended with err. If that resets
 // the Lua state, the request does not fail, because its script has already run.
 func (c *scriptCall) closeTask(err error) {
-	if err := c.state.closeTask(c.task, err); err != nil {
-		c.f.errors.Inc()
-		c.f.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.f.Name(), "err", err)
+	if err := c.state.closeTask(c.luaThread, err); err != nil {
+		c.filter.errors.Inc()
+		c.filter.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.filter.Name(), "err", err)
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *scriptCall) pushHandler(t *vm.Thread) {
 	if c.isResponse {
 		handler = c.state.onResponse
 	}
-	t.ChargeRetained(scriptCallSize)
+	t.ChargeTaskMemory(scriptCallSize)
 	c.handle = vm.Userdata{Data: c, Meta: c.state.metatableFor(handleClass), Size: scriptCallSize}
 	t.Return(handler, c.handle.Value())
 }
@@ -111,7 +111,7 @@ func (c *scriptCall) pushHandler(t *vm.Thread) {
 // resume continues the script and reports whether it is now waiting for the
 // body.
 func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
-	yielded, err := c.task.Resume(steps, push)
+	yielded, err := c.luaThread.Resume(steps, push)
 	if yielded && (c.stream == nil || c.stream.awaitedPart == awaitsNothing) {
 		return false, errUnexpectedYield
 	}
@@ -120,7 +120,7 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 
 // unreservedBytes is the number of bytes that a script may add to a request
 // without a reservation. The fixed memory cost of a request covers that much.
-const unreservedBytes = 4 << 10
+const maxUnreservedBytes = 4 << 10
 
 // applyResult applies the script's changes or its error err to the request, and
 // returns the filter's action. waiting is true if the script is suspended until
@@ -128,13 +128,13 @@ const unreservedBytes = 4 << 10
 func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
-		if reply := c.f.handleError(err); reply != nil {
+		if reply := c.filter.handleError(err); reply != nil {
 			return c.x.Reply(*reply)
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.addedBytes > unreservedBytes && !waiting && !c.x.HoldMemory(c.addedBytes) {
-		return c.x.Reply(c.f.failureReply(vm.ErrMemoryLimit))
+	if c.addedBytes > maxUnreservedBytes && !waiting && !c.x.HoldMemory(c.addedBytes) {
+		return c.x.Reply(c.filter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
 		return c.action
@@ -143,7 +143,7 @@ func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 		c.x.SetBody(b.bytes)
 		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
-	if c.headersChanged && !c.isResponse && c.f.clearRoute {
+	if c.headersChanged && !c.isResponse && c.filter.clearRouteCache {
 		c.x.ClearRoute()
 	}
 	return filter.Continue
@@ -156,13 +156,13 @@ func (c *scriptCall) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
 	}
-	c.f, c.x, c.head, c.filterContext, c.task = nil, nil, nil, nil, nil
+	c.filter, c.x, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
 	c.stream, c.pendingChanges, c.entrySizes = nil, nil, nil
 }
 
 // chargeMemory accounts for n bytes that the script adds to the request.
 func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
-	t.ChargeRetained(n)
+	t.ChargeTaskMemory(n)
 	c.addedBytes += n
 }
 
@@ -196,7 +196,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 // raises the same error as Envoy. The objects of one call are invalid in any
 // other call.
 func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
-	if t.Host() != c {
+	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
 	}
 	return c

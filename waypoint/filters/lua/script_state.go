@@ -13,7 +13,7 @@ import (
 // embedded [vm.State] guards all fields.
 type scriptState struct {
 	*vm.State
-	program               *program
+	program               *loadedScript
 	onRequest, onResponse vm.Value
 	classMetatables       [classCount]*vm.Table // metatables, created on first use
 	openTasks             int
@@ -21,7 +21,7 @@ type scriptState struct {
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
-func (p *program) newState(memory *memoryAccount, observe func(vm.UndeclaredReference)) (*scriptState, error) {
+func (p *loadedScript) newState(memory *memoryAccount, observe func(vm.UndeclaredReference)) (*scriptState, error) {
 	s := &scriptState{State: vm.New(memory), program: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
@@ -69,7 +69,7 @@ func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
 func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseTask(task)
 	p := s.program
-	if limit := p.memory.retainedLimit(len(p.stateSlots)); !s.retired && s.RetainsMoreThan(limit) {
+	if limit := p.memory.maxGlobalsBytes(len(p.luaStates)); !s.retired && s.RetainsMoreThan(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
@@ -77,8 +77,8 @@ func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
 	if s.openTasks--; s.retired && s.openTasks == 0 {
 		s.Close()
-		for i := range p.stateSlots {
-			p.stateSlots[i].state.CompareAndSwap(s, nil)
+		for i := range p.luaStates {
+			p.luaStates[i].state.CompareAndSwap(s, nil)
 		}
 	}
 	return tooLarge
@@ -91,10 +91,10 @@ func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
 		return
 	}
 	t.SpendSteps(1000 + len(text))
-	t.ChargeScratch(3 * len(text)) // for formatting
+	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
 	name := canonicalFilterName
-	if c := t.Host().(*scriptCall); c != nil {
-		name = c.f.Name()
+	if c := t.HostData().(*scriptCall); c != nil {
+		name = c.filter.Name()
 	}
 	log.Log(context.Background(), level, "script log: "+text, "filter", name)
 }

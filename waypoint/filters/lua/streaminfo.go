@@ -28,7 +28,7 @@ func routeMethods() vm.Library {
 
 // structPairs pushes a Lua iterator over a copy of s.
 func structPairs(t *vm.Thread, s *structpb.Struct) int {
-	return t.Return(t.Function(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
+	return t.Return(t.NewFunction(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }
 
 func dynamicMetadataMethods() vm.Library {
@@ -60,7 +60,7 @@ func metadataToStruct(m *filter.Metadata) *structpb.Struct {
 }
 
 func streamInfoMethods() vm.Library {
-	text := func(of func(x *filter.Exchange) string) vm.Native {
+	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			t.SpendSteps(20)
 			return t.Return(t.String(of(receiverCall(t).x)))
@@ -81,9 +81,9 @@ func streamInfoMethods() vm.Library {
 
 		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.Local.String() }),
 		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
-		"dynamicMetadata":               objectAccessor(dynamicMetadataClass),
-		"downstreamSslConnection":       objectAccessor(sslClass),
-		"filterState":                   objectAccessor(filterStateClass),
+		"dynamicMetadata":               objectGetterMethod(dynamicMetadataClass),
+		"downstreamSslConnection":       objectGetterMethod(sslClass),
+		"filterState":                   objectGetterMethod(filterStateClass),
 		"dynamicTypedMetadata":          noopMethod,
 		"drainConnectionUponCompletion": noopMethod,
 	}
@@ -111,7 +111,7 @@ func filterStateMethods() vm.Library {
 }
 
 func connectionMethods() vm.Library {
-	return vm.Library{"ssl": objectAccessor(sslClass), "streamInfo": objectAccessor(streamInfoClass)}
+	return vm.Library{"ssl": objectGetterMethod(sslClass), "streamInfo": objectGetterMethod(streamInfoClass)}
 }
 
 func connectionInfoMethods() vm.Library {
@@ -128,7 +128,7 @@ func connectionInfoMethods() vm.Library {
 // tunnel. A mesh certificate has a SPIFFE identity, but no subject and no DNS
 // names.
 func sslMethods() vm.Library {
-	list := func(of func(x *filter.Exchange) string) vm.Native {
+	list := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
 			if name := of(receiverCall(t).x); name != "" {
@@ -137,7 +137,7 @@ func sslMethods() vm.Library {
 			return t.Return(names.Value())
 		}
 	}
-	text := func(s string) vm.Native { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
+	text := func(s string) vm.NativeFunc { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
 	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(receiverCall(t).x.Record.PeerPrincipal != "")) }

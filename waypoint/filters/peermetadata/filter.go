@@ -67,10 +67,10 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
 		f := &httpFilter{Named: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.supportedMethods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
-		r.supportedMethods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
-		f.propagateDownstream = len(r.supportedMethods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
-		f.propagateUpstream = len(r.supportedMethods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.discoveryMethods = r.readPeerMethods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
+		r.readPeerMethods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.readPeerMethods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.propagateUpstream = len(r.readPeerMethods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
 		f.sharedWithUpstream = r.field("shared_with_upstream").GetBoolValue()
 		f.NoteList = r.collectNotes()
 		if f.propagateDownstream {
@@ -118,7 +118,7 @@ func (r *configReader) field(name string) *structpb.Value {
 // supportedMethods returns the peer discovery or propagation methods in the
 // named list field, in their configured order. Only the methods listed in the
 // argument known are returned. It records a note for each other method.
-func (r *configReader) supportedMethods(name string, known ...string) (list []string) {
+func (r *configReader) readPeerMethods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(known, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {

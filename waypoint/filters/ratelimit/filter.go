@@ -165,7 +165,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
-	if q.hasOtherPhaseLimits {
+	if q.skippedLimitsOfOtherPhase {
 		x.SetLocal(f, &requestState{hasStreamDoneLimits: true})
 	}
 	if len(q.descriptors) == 0 {
@@ -204,7 +204,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetLocal(f, &requestState{headers, q.hasOtherPhaseLimits})
+		x.SetLocal(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
 	}
 	return filter.Continue
 }

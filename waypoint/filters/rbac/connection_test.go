@@ -52,7 +52,7 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
 		conn := New("GET", "/").Conn
-		conn.WantedDetails = c.wanted
+		conn.NeededLogDetails = c.wanted
 		passes := f.Connect(conn) == nil
 		policy := ""
 		if conn.Authz.Verdict != nil {
@@ -100,7 +100,7 @@ func TestReasonKeepsTrailingDot(t *testing.T) {
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
-	conn.RequestedServerName, conn.WantedDetails = "shop.example.", telemetry.WantReasons
+	conn.RequestedServerName, conn.NeededLogDetails = "shop.example.", telemetry.WantReasons
 	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
 		t.Errorf("denial %v, reason %q", d, conn.Authz.Detail)
 	}

@@ -35,14 +35,14 @@ const (
 	// maxClausesPerReason limits the number of policy clauses that are
 	// evaluated to explain one decision. It is enough for a few hundred typical
 	// rules.
-	maxClausesPerReason = 1000
+	maxClausesPerExplanation = 1000
 	// clausesPerSecond limits the rate at which policy clauses are evaluated
 	// for explanations. At half a microsecond per clause, that is 5% of one
 	// CPU.
 	clausesPerSecond = 100_000
 	// reasonBaseCost is the fixed cost of one explanation, measured in clauses.
 	// Formatting the sentence takes as long as evaluating that many clauses.
-	reasonBaseCost = 20
+	explanationBaseCost = 20
 )
 
 // NewDenialLogger returns a DenialLogger that writes to events. If events is
@@ -53,7 +53,8 @@ func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{
 // It returns "" if the CPU budget for explanations is exhausted.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.clauseBudget.take(now, clausesPerSecond, maxClausesPerReason+reasonBaseCost) - reasonBaseCost
+	clauses := d.clauseBudget.take(now, clausesPerSecond,
+		maxClausesPerExplanation+explanationBaseCost) - explanationBaseCost
 	d.mu.Unlock()
 	if clauses <= 0 {
 		return ""

@@ -49,9 +49,9 @@ func TestReasonClauseLimits(t *testing.T) {
 		want    string
 	}{
 		{1, 0, ""},
-		{1, reasonBaseCost, ""},
-		{1, reasonBaseCost + 1, named},
-		{1, reasonBaseCost + 10, explained},
+		{1, explanationBaseCost, ""},
+		{1, explanationBaseCost + 1, named},
+		{1, explanationBaseCost + 10, explained},
 		{990, clausesPerSecond, explained},
 		{1000, clausesPerSecond, named},
 	} {
@@ -70,8 +70,8 @@ func TestReasonBudgetCost(t *testing.T) {
 	defer q.release()
 	d := &DenialLogger{clauseBudget: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
-	if want := 5000 - reasonBaseCost - set.Why(&q.request,
-		maxClausesPerReason).Spent; d.clauseBudget.tokens != float64(want) {
+	if want := 5000 - explanationBaseCost - set.Why(&q.request,
+		maxClausesPerExplanation).Spent; d.clauseBudget.tokens != float64(want) {
 		t.Errorf("%v clauses are left, want %d", d.clauseBudget.tokens, want)
 	}
 }

@@ -172,7 +172,7 @@ func (p policySets) Policies() (names []string) {
 
 // resultMetadataValues holds the metadata values for a denied and for an
 // allowed request, in that order.
-var resultMetadataValues = [2]*structpb.Value{
+var decisionMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
@@ -184,7 +184,7 @@ func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, 
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
 	}
-	m.Set(namespace, keys.Result, resultMetadataValues[boolToIndex(d.Allowed)])
+	m.Set(namespace, keys.Result, decisionMetadataValues[boolToIndex(d.Allowed)])
 }
 
 func boolToIndex(b bool) int {
@@ -196,7 +196,7 @@ func boolToIndex(b bool) int {
 
 // filterBase is the part that the HTTP and the network filter share. It counts,
 // logs and audits decisions.
-type filterBase struct {
+type rbacFilterCore struct {
 	policySets
 	filter.Named
 	enforcedCounters, shadowCounters *decisionCounters
@@ -206,9 +206,9 @@ type filterBase struct {
 
 // newFilterBase returns a filterBase for the compiled rules f. The names of its
 // counters start with base.
-func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) filterBase {
+func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
 	base += "rbac."
-	return filterBase{
+	return rbacFilterCore{
 		Named: name, policySets: newPolicySets(f, o.Decisions), auditWriter: o.AuditWriter, denials: o.Denials,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
@@ -219,14 +219,14 @@ func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) f
 // the metadata m. The metadata and Envoy's counters show the result of the
 // shadow rules in isolation. The log and the decision metric show only the
 // denials that enforcing the rules would cause.
-func (j *filterBase) evaluateShadowRules(
+func (j *rbacFilterCore) evaluateShadowRules(
 	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
 ) {
 	d := decideWithSNIVariants(p.Shadow, &q.request)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
 	setDecisionMetadata(m, namespace, keys, &d, v)
-	if d.Allowed || !p.enforcedAllowMatches(q, &d) {
+	if d.Allowed || !p.isAllowedByEnforcedPolicy(q, &d) {
 		v.counter.Inc()
 		if !d.Allowed && p.ShadowRulesStatPrefix != extAuthzStatPrefix {
 			j.denials.logDenial(q, v, "", p.Shadow)
@@ -240,7 +240,7 @@ func (j *filterBase) evaluateShadowRules(
 // enforcedAllowMatches reports whether an enforced ALLOW policy allows a
 // request that no dry-run ALLOW policy matches. ALLOW policies are additive, so
 // such a request would still be allowed if the dry-run policies were enforced.
-func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision) bool {
+func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
@@ -252,7 +252,7 @@ func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision)
 // and writes its outcome v to the authorization part of the telemetry record.
 // It adds an explanation for a denial, and also for a matched policy if the
 // argument wanted includes reasons.
-func (j *filterBase) recordDecision(
+func (j *rbacFilterCore) recordDecision(
 	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
 	wanted telemetry.Details,
 ) {
@@ -269,7 +269,7 @@ func (j *filterBase) recordDecision(
 }
 
 // httpFilter is the HTTP RBAC filter.
-type httpFilter struct{ filterBase }
+type httpFilter struct{ rbacFilterCore }
 
 // A routeConfig is a compiled RBACPerRoute. It replaces the filter's policies
 // for the requests of one route.

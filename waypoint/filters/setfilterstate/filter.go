@@ -106,7 +106,7 @@ var stringFactories = map[string]bool{
 const boolFactoryName = "envoy.bool"
 
 // A stateValue is a compiled FilterStateValue.
-type stateValue struct {
+type filterStateEntry struct {
 	key       string
 	format    *format.Format
 	isAddress bool // the value must be "ip:port"
@@ -117,13 +117,13 @@ type stateValue struct {
 
 // compileValues compiles a list of FilterStateValue messages. errFormat is the
 // format of error messages, as in [xdsvalue.CompileEach].
-func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]stateValue, error) {
+func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]filterStateEntry, error) {
 	return xdsvalue.CompileEach(errFormat, list,
-		func(v *commonv3.FilterStateValue) (stateValue, error) { return compileValue(v, o) })
+		func(v *commonv3.FilterStateValue) (filterStateEntry, error) { return compileValue(v, o) })
 }
 
-func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, error) {
-	e := stateValue{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
+func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEntry, error) {
+	e := filterStateEntry{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
 	factory := cmp.Or(v.GetFactoryKey(), e.key)
 	switch {
 	case addressKeys[factory]:
@@ -154,11 +154,11 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, e
 
 // A stateAction is the change that evaluating a [stateValue] makes to its
 // filter state key.
-type stateAction uint8
+type filterStateAction uint8
 
 const (
-	actionSet    stateAction = iota
-	actionRemove             // the format produced no value
+	actionSet    filterStateAction = iota
+	actionRemove                   // the format produced no value
 	// actionKeep leaves the existing value in place, as Envoy does if the new
 	// value is skipped or is invalid for its factory.
 	actionKeep
@@ -168,7 +168,7 @@ const (
 // it with the action to take. Most values equal a string that the request or
 // connection already has, so eval converts the formatted bytes with the
 // function intern to avoid an allocation.
-func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text string, o stateAction) {
+func (e *filterStateEntry) eval(r *telemetry.Record, intern func([]byte) string) (text string, o filterStateAction) {
 	buf := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(buf)
 	var ok bool
@@ -219,7 +219,7 @@ func hasCanonicalPort(text string) bool {
 
 type httpFilter struct {
 	filter.Named
-	entries    []stateValue
+	entries    []filterStateEntry
 	clearRoute bool
 }
 
@@ -263,7 +263,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 type networkFilter struct {
 	filter.Named
-	entries         []stateValue
+	entries         []filterStateEntry
 	readsServerName bool
 }
 

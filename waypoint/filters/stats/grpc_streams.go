@@ -36,8 +36,8 @@ type grpcStream struct {
 	shard      int
 	prev, next *grpcStream
 
-	messages                            *filter.MessageCounts
-	use                                 uint64 // generation of messages for this request
+	messageCounts                       *filter.MessageCounts
+	countsGeneration                    uint64 // generation of messages for this request
 	reportedRequests, reportedResponses uint64 // messages reported so far
 
 	// forwarded is set when the request starts to be sent upstream. From then
@@ -61,7 +61,8 @@ var (
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
 	s.tracker, s.x = t, x
-	s.messages, s.use, s.labelsEvaluated = x.GRPCMessages, x.GRPCMessages.Generation.Load(), !t.chainMetrics.Dynamic()
+	s.messageCounts, s.countsGeneration, s.labelsEvaluated = x.GRPCMessages, x.GRPCMessages.Generation.Load(),
+		!t.chainMetrics.Dynamic()
 	sh := &t.shards[s.shard]
 	sh.mu.Lock()
 	if s.next = sh.firstStream; s.next != nil {
@@ -136,7 +137,8 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		}
 		t.chainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequests, responses-s.reportedResponses)
 	}
-	s.tracker, s.x, s.prev, s.next, s.messages, s.reportedRequests, s.reportedResponses = nil, nil, nil, nil, nil, 0, 0
+	s.tracker, s.x, s.prev, s.next, s.messageCounts, s.reportedRequests, s.reportedResponses = nil, nil,
+		nil, nil, nil, 0, 0
 	if s.forwarded.Load() {
 		s.forwarded.Store(false)
 		s.labelRecord = telemetry.Record{}
@@ -160,7 +162,7 @@ func (t *streamTracker) startTimer() {
 }
 
 func (t *streamTracker) tick() {
-	if t.reportAll(time.Now()) {
+	if t.reportAllStreams(time.Now()) {
 		t.timer.Load().Reset(t.chainMetrics.ReportingInterval())
 		return
 	}
@@ -180,7 +182,7 @@ func (t *streamTracker) tick() {
 
 // reportAll reports the new messages of all tracked streams. It returns false
 // if there are no streams.
-func (t *streamTracker) reportAll(now time.Time) (hasStreams bool) {
+func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.Lock()
@@ -194,9 +196,9 @@ func (t *streamTracker) reportAll(now time.Time) (hasStreams bool) {
 }
 
 func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
-	requests, responses := s.messages.Requests.Load(), s.messages.Responses.Load()
+	requests, responses := s.messageCounts.Requests.Load(), s.messageCounts.Responses.Load()
 	switch {
-	case s.messages.Generation.Load() != s.use: // finished; untrack will report the rest
+	case s.messageCounts.Generation.Load() != s.countsGeneration: // finished; untrack will report the rest
 		return
 	case !s.forwarded.Load() || !s.labelsEvaluated:
 		return

@@ -48,12 +48,12 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 			t.Errorf("counted %s (%v)\n%s", when, err, b.String())
 		}
 	}
-	f.streams.reportAll(time.Now())
+	f.streams.reportAllStreams(time.Now())
 	expectNoMessages("before the endpoint is known")
 	sendChunk(t, x)
 	expectNoMessages("before the interval is over")
-	f.streams.reportAll(time.Now())
-	f.streams.reportAll(time.Now())
+	f.streams.reportAllStreams(time.Now())
+	f.streams.reportAllStreams(time.Now())
 	expectSeries(t, m, "istio_request_messages_total 1", "istio_response_messages_total 3")
 
 	// When the stream ends, the grpc_stats filter, which is earlier in the
@@ -61,12 +61,12 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	// request.
 	x.GRPCMessages.Generation.Add(1)
 	x.GRPCMessages.Requests.Store(100)
-	f.streams.reportAll(time.Now())
+	f.streams.reportAllStreams(time.Now())
 	x.GRPCMessages = nil
 	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
-	if x.Local(f) != nil || f.streams.reportAll(time.Now()) {
+	if x.Local(f) != nil || f.streams.reportAllStreams(time.Now()) {
 		t.Error("Finish leaves something behind")
 	}
 }
@@ -85,7 +85,7 @@ func TestPooledStreamIsReset(t *testing.T) {
 	sendChunk(t, x)
 	x.GRPCMessages.Requests.Add(2)
 	x.GRPCMessages.Responses.Add(3)
-	f.streams.reportAll(time.Now())
+	f.streams.reportAllStreams(time.Now())
 	f.Finish(other)
 	f.Finish(x)
 	if dirty := DirtyFields(s, "shard", "use"); len(dirty) > 0 {
@@ -108,7 +108,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	f.Response(x)
 	sendChunk(t, x)
 	x.Record.Path = "/other"
-	f.streams.reportAll(time.Now())
+	f.streams.reportAllStreams(time.Now())
 	x.GRPCMessages.Requests.Add(1)
 	f.Finish(x)
 	var b strings.Builder

@@ -35,13 +35,13 @@ type hostFunction struct {
 	paramTypes string
 	// call implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
-	call func(in *instance, a []uint64) abiStatus
+	call func(in *moduleInstance, a []uint64) abiStatus
 }
 
 // validateArgs reports whether every byte range in a host function's arguments
 // lies within the plugin's memory. It also clears the upper half of each 32-bit
 // argument, which is undefined.
-func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
+func (f *hostFunction) validateArgs(in *moduleInstance, a []uint64) bool {
 	for i, kind := range []byte(f.paramTypes) {
 		if kind != 'I' {
 			a[i] &= math.MaxUint32
@@ -60,26 +60,26 @@ func hostFunctions() map[string]hostFunction {
 		"proxy_log":           {"ipl", logMessage},
 		"proxy_get_log_level": {"o", getLogLevel},
 		"proxy_get_current_time_nanoseconds": {
-			"o", func(in *instance, a []uint64) abiStatus {
+			"o", func(in *moduleInstance, a []uint64) abiStatus {
 				return in.writeUint64(a[0], uint64(time.Now().UnixNano()))
 			},
 		}, // the time is after 1970
-		"proxy_set_tick_period_milliseconds": {"i", func(in *instance, a []uint64) abiStatus {
+		"proxy_set_tick_period_milliseconds": {"i", func(in *moduleInstance, a []uint64) abiStatus {
 			in.setTickPeriod(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
 		}},
 		"proxy_get_configuration": {
-			"oo", func(in *instance, a []uint64) abiStatus { return copyToPlugin(in, in.config, a[0], a[1]) },
+			"oo", func(in *moduleInstance, a []uint64) abiStatus { return copyToPlugin(in, in.config, a[0], a[1]) },
 		},
 		"proxy_get_status":            {"ooo", getCallStatus},
 		"proxy_set_effective_context": {"i", setEffectiveContext},
 		"proxy_done":                  {"", pluginDone},
 		"proxy_call_foreign_function": {"pliioo", callForeignFunction},
 		"proxy_continue_request": {
-			"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirRequest}) },
+			"", func(in *moduleInstance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirRequest}) },
 		},
 		"proxy_continue_response": {
-			"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirResponse}) },
+			"", func(in *moduleInstance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirResponse}) },
 		},
 		"proxy_continue_stream":          {"i", continueStream},
 		"proxy_close_stream":             {"i", closeStream},
@@ -109,7 +109,7 @@ func hostFunctions() map[string]hostFunction {
 		"proxy_get_metric":               {"io", getMetric},
 		"proxy_http_call":                {"plplpliiio", httpCall},
 		"proxy_grpc_call":                {"plplplplplio", grpcCall},
-		"proxy_grpc_stream":              {"plplplplo", grpcStream},
+		"proxy_grpc_stream":              {"plplplplo", openGRPCStream},
 		"proxy_grpc_send":                {"ipli", grpcSend},
 		"proxy_grpc_cancel":              {"i", grpcCancel},
 		"proxy_grpc_close":               {"i", grpcClose},
@@ -129,7 +129,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		}
 		k := known[name]
 		if k.call == nil || len(k.paramTypes) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
-			k = hostFunction{"", func(in *instance, _ []uint64) abiStatus {
+			k = hostFunction{"", func(in *moduleInstance, _ []uint64) abiStatus {
 				in.plugin.recordUnimplemented(name)
 				return statusUnimplemented
 			}}
@@ -137,7 +137,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		results := len(f.ResultTypes())
 		b.NewFunctionBuilder().WithGoModuleFunction(
 			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
-				in, _ := ctx.Value(instanceKey{}).(*instance)
+				in, _ := ctx.Value(instanceKey{}).(*moduleInstance)
 				in.chargeHostCopyBytes(hostCallCostBytes)
 				got := statusInvalidMemoryAccess
 				// A start function runs before in.memory is set.
@@ -156,20 +156,20 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 // readBytes returns a range of the plugin's memory, given its address and
 // length. The range must have been checked by [hostFunction.validateArgs]. The
 // result is valid until the plugin runs again.
-func (in *instance) readBytes(at, length uint64) []byte {
+func (in *moduleInstance) readBytes(at, length uint64) []byte {
 	b, _ := in.memory.Read(uint32(at), uint32(length)) // validateArgs has checked the range
 	in.chargeHostCopyBytes(len(b))
 	return b
 }
 
-func (in *instance) writeUint32(at uint64, v uint32) abiStatus {
+func (in *moduleInstance) writeUint32(at uint64, v uint32) abiStatus {
 	if !in.memory.WriteUint32Le(uint32(at), v) { // a 32-bit argument
 		return statusInvalidMemoryAccess
 	}
 	return statusOK
 }
 
-func (in *instance) writeUint64(at, v uint64) abiStatus {
+func (in *moduleInstance) writeUint64(at, v uint64) abiStatus {
 	if !in.memory.WriteUint64Le(uint32(at), v) { // a 32-bit argument
 		return statusInvalidMemoryAccess
 	}
@@ -178,7 +178,7 @@ func (in *instance) writeUint64(at, v uint64) abiStatus {
 
 // copyToPlugin copies b into memory that the plugin allocates. It stores the
 // address of the copy at ptrAddr and its length at lengthAddr.
-func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint64) abiStatus {
+func copyToPlugin[T string | []byte](in *moduleInstance, b T, ptrAddr, lengthAddr uint64) abiStatus {
 	in.chargeHostCopyBytes(len(b))
 	at, length := uint32(0), uint32(len(b)) // bounded by chargeHostCopyBytes
 	if length > 0 {
@@ -197,7 +197,7 @@ func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint
 	return in.writeUint32(lengthAddr, length)
 }
 
-func setEffectiveContext(in *instance, a []uint64) abiStatus {
+func setEffectiveContext(in *moduleInstance, a []uint64) abiStatus {
 	s := in.streams[uint32(a[0])] // a 32-bit argument
 	if s == nil && a[0] != rootContextID {
 		return statusBadArgument
@@ -212,7 +212,7 @@ var logLevels = [...]slog.Level{
 	slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError + 4,
 }
 
-func logMessage(in *instance, a []uint64) abiStatus {
+func logMessage(in *moduleInstance, a []uint64) abiStatus {
 	text, level := in.readBytes(a[1], a[2]), a[0]
 	if level >= uint64(len(logLevels)) {
 		return statusBadArgument
@@ -223,7 +223,7 @@ func logMessage(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func getLogLevel(in *instance, a []uint64) abiStatus {
+func getLogLevel(in *moduleInstance, a []uint64) abiStatus {
 	for i, l := range logLevels {
 		if in.plugin.log.Enabled(in, l) {
 			return in.writeUint32(a[0], uint32(i)) // a small index
@@ -235,7 +235,7 @@ func getLogLevel(in *instance, a []uint64) abiStatus {
 // callForeignFunction implements proxy_call_foreign_function, which calls
 // functions that a build of Envoy may add. Only clear_route_cache is supported,
 // which is the one that plugins use.
-func callForeignFunction(in *instance, a []uint64) abiStatus {
+func callForeignFunction(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	if string(name) == "clear_route_cache" {
 		return clearRouteCache(in, nil)

@@ -23,12 +23,12 @@ type pluginBody struct {
 	// body.
 	holdsHeaders bool
 
-	paused []byte // buffered until the plugin continues
+	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
 	pendingRead chan readResult
 	wake        <-chan struct{} // see messageState.wake
-	ready       []byte          // released by the plugin, not yet read
+	readyBytes  []byte          // released by the plugin, not yet read
 	trailers    *header.Fields
 	err         error // nil until the body ends or fails
 
@@ -47,16 +47,16 @@ func newPluginBody(s *streamContext, direction int, from filter.BodySource) *plu
 
 // Read implements [filter.BodySource].
 func (b *pluginBody) Read(p []byte) (int, error) {
-	for len(b.ready) == 0 {
+	for len(b.readyBytes) == 0 {
 		if b.err != nil {
 			return 0, b.err
 		}
 		b.processNextChunk(len(p))
 	}
-	n := copy(p, b.ready)
-	if b.ready = b.ready[n:]; len(b.ready) == 0 {
-		b.ready = nil
-		b.memory.Resize(cap(b.paused))
+	n := copy(p, b.readyBytes)
+	if b.readyBytes = b.readyBytes[n:]; len(b.readyBytes) == 0 {
+		b.readyBytes = nil
+		b.memory.Resize(cap(b.pausedBytes))
 	}
 	return n, nil
 }
@@ -77,7 +77,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 		n, err := b.source.Read(chunk)
 		return readResult{chunk[:n], err}
 	}
-	if b.pendingRead == nil && len(b.paused) == 0 && !b.holdsHeaders {
+	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.holdsHeaders {
 		return read(), true
 	}
 	if b.pendingRead == nil {
@@ -91,7 +91,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			return a, true
 		case <-b.wake:
 			held := b.holdsHeaders
-			if b.applyPluginActions(); len(b.ready) > 0 || b.err != nil || held != b.holdsHeaders {
+			if b.applyPluginActions(); len(b.readyBytes) > 0 || b.err != nil || held != b.holdsHeaders {
 				return a, false
 			}
 		}
@@ -143,11 +143,11 @@ func (b *pluginBody) processNextChunk(size int) {
 		}
 	}
 	if b.stream.bypassed.Load() {
-		b.paused = append(b.paused, chunk...)
+		b.pausedBytes = append(b.pausedBytes, chunk...)
 		b.releasePaused()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
-		b.err, b.paused = callErr, nil
-		b.memory.Resize(cap(b.ready))
+		b.err, b.pausedBytes = callErr, nil
+		b.memory.Resize(cap(b.readyBytes))
 		return
 	}
 	if err == io.EOF {
@@ -156,12 +156,12 @@ func (b *pluginBody) processNextChunk(size int) {
 }
 
 func (b *pluginBody) releasePaused() {
-	if len(b.ready) == 0 {
-		b.ready = b.paused
+	if len(b.readyBytes) == 0 {
+		b.readyBytes = b.pausedBytes
 	} else {
-		b.ready = append(b.ready, b.paused...)
+		b.readyBytes = append(b.readyBytes, b.pausedBytes...)
 	}
-	b.paused, b.holdsHeaders = nil, false
+	b.pausedBytes, b.holdsHeaders = nil, false
 }
 
 // invokeBodyCallbacks calls the plugin with the paused bytes followed by chunk.
@@ -170,7 +170,7 @@ func (b *pluginBody) releasePaused() {
 func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {
-		b.paused = append(b.paused, chunk...)
+		b.pausedBytes = append(b.pausedBytes, chunk...)
 		return b.handleFailure(s.instance.terminatedError())
 	}
 	defer s.instance.unlock()
@@ -184,19 +184,21 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		b.releasePaused()
 		d.resumed = false
 	}
-	if b.paused = append(b.paused, chunk...); !b.memory.Resize(cap(b.paused) + len(b.ready)) {
-		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " + s.f.plugin.name))
+	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.memory.Resize(cap(b.pausedBytes) + len(b.readyBytes)) {
+		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
+			s.filter.plugin.name))
 	}
 	s.bodyBytes += len(chunk)
-	d.body, d.memory = &b.paused, b.memory
+	d.body, d.memory = &b.pausedBytes, b.memory
 	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.paused)),
+	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
-	if err == nil && hasTrailers && (!paused || s.f.plugin.module.hasCallback[messageCallbacks[b.direction].trailers]) {
+	if err == nil && hasTrailers &&
+		(!paused || s.filter.plugin.module.hasCallback[messageCallbacks[b.direction].trailers]) {
 		paused, err = s.invokeCallback(b.direction, messageCallbacks[b.direction].trailers,
 			uint64(b.trailers.Len()), false)
 	}
@@ -218,10 +220,10 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		return b.handleFailure(err)
 	case reply != nil:
 		return reply
-	case paused && len(b.paused) <= b.limit:
+	case paused && len(b.pausedBytes) <= b.limit:
 		b.wake = s.wakeChannel(b.direction)
 	case paused:
-		return new(callout.BodyTooLargeReply(b.direction == dirResponse, b.limit, "Wasm plugin "+s.f.plugin.name))
+		return new(callout.BodyTooLargeReply(b.direction == dirResponse, b.limit, "Wasm plugin "+s.filter.plugin.name))
 	default:
 		b.releasePaused()
 	}
@@ -241,7 +243,7 @@ func (b *pluginBody) handleFailure(err error) error {
 }
 
 // Buffered implements [filter.BodySource].
-func (b *pluginBody) Buffered() (n int, complete bool) { return len(b.ready), b.err == io.EOF }
+func (b *pluginBody) Buffered() (n int, complete bool) { return len(b.readyBytes), b.err == io.EOF }
 
 // Trailer implements [filter.BodySource].
 func (b *pluginBody) Trailer() *header.Fields {

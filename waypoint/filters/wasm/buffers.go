@@ -14,7 +14,7 @@ const (
 // findBuffer returns the buffer of the given type, or nil if it is not
 // available in the current callback. body is true for a request or response
 // body, the only buffers that a plugin may modify.
-func findBuffer(in *instance, bufferType uint64) (b *[]byte, body bool) {
+func findBuffer(in *moduleInstance, bufferType uint64) (b *[]byte, body bool) {
 	switch bufferType {
 	case bufferRequestBody, bufferResponseBody:
 		if s := in.currentStream; s != nil {
@@ -32,7 +32,7 @@ func findBuffer(in *instance, bufferType uint64) (b *[]byte, body bool) {
 	return nil, false
 }
 
-func getBufferBytes(in *instance, a []uint64) abiStatus {
+func getBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 	if a[0] > bufferCallData {
 		return statusBadArgument
 	}
@@ -51,7 +51,7 @@ func getBufferBytes(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, (*b)[start:start+length], a[3], a[4])
 }
 
-func getBufferStatus(in *instance, a []uint64) abiStatus {
+func getBufferStatus(in *moduleInstance, a []uint64) abiStatus {
 	b, _ := findBuffer(in, a[0])
 	if b == nil {
 		return statusNotFound
@@ -64,7 +64,7 @@ func getBufferStatus(in *instance, a []uint64) abiStatus {
 
 // setBufferBytes implements proxy_set_buffer_bytes. A plugin can replace a
 // prefix of a body or append to it. Changes at any other offset are rejected.
-func setBufferBytes(in *instance, a []uint64) abiStatus {
+func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 	b, body := findBuffer(in, a[0])
 	data := in.readBytes(a[3], a[4])
 	start, length := a[1], a[2]
@@ -74,7 +74,7 @@ func setBufferBytes(in *instance, a []uint64) abiStatus {
 	case !body:
 		return statusBadArgument
 	case !in.currentStream.messages[a[0]].memory.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
-		return in.failOnLimit("buffered data")
+		return in.failRequestOnLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
 		in.chargeHostCopyBytes(len(rest))

@@ -40,7 +40,7 @@ import (
 // HTTP returns the compiler for HTTP Wasm plugins.
 func HTTP(o Options) filter.Compiler[filter.HTTP] { return newHost(o).compiler() }
 
-func (h *host) compiler() filter.Compiler[filter.HTTP] {
+func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 	return filter.Compiler[filter.HTTP]{
 		New: func(name string, config proto.Message) (filter.HTTP, error) {
 			c, ok := config.(*httpv3.Wasm)
@@ -68,7 +68,7 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 // compile returns the filter for the plugin configuration c. It returns a
 // *pluginNotReadyError while the module is being fetched or the plugin is
 // starting, and if either has failed.
-func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
+func (h *pluginHost) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
 	if builtIn, ok := extensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
 	}
@@ -138,7 +138,7 @@ type httpFilter struct {
 }
 
 // Notes lists the unimplemented host functions that the plugin has called.
-func (f *httpFilter) Notes() []string { return f.plugin.module.notes() }
+func (f *httpFilter) Notes() []string { return f.plugin.module.unimplementedFuncNotes() }
 
 // Pending returns a [filter.Pending] that completes when the plugin calls
 // another unimplemented host function. The configuration is then compiled
@@ -164,7 +164,7 @@ func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 
 // compileExtension returns the filter for the compiled-in extension with the
 // given name, configured by plugin.
-func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
+func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {
 		if err := c.UnmarshalTo(config); err != nil {

@@ -24,7 +24,7 @@ const (
 // findHeaderMap returns the header map of the given type. m.Fields is nil if
 // the map is not available in the current callback. readOnly is true if the
 // plugin may not modify the map.
-func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly bool) {
+func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapCallHeaders, mapType == mapGRPCInitialMetadata:
 		return callout.NewHeaderView(in.currentCallResult().head), true
@@ -48,20 +48,20 @@ func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly
 // mutableHeaderMap returns the header map of the given type for a host function
 // that modifies it. It returns false if the map is unavailable or read-only.
 // For request headers, it also clears the cached route.
-func mutableHeaderMap(in *instance, mapType uint64) (callout.HeaderView, bool) {
+func mutableHeaderMap(in *moduleInstance, mapType uint64) (callout.HeaderView, bool) {
 	m, readOnly := findHeaderMap(in, mapType)
 	if readOnly || m.Fields == nil {
 		return m, false
 	}
 	in.chargeHostCopyBytes(m.Fields.Len()) // each change scans all headers
-	if s := in.currentStream; mapType == mapRequestHeaders && s.ownsExchange {
+	if s := in.currentStream; mapType == mapRequestHeaders && s.onRequestGoroutine {
 		s.x.ClearRoute()
 	}
 	m.AllowContentLength = true
 	return m, true
 }
 
-func getHeaderPairs(in *instance, a []uint64) abiStatus {
+func getHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	if a[0] >= numHeaderMaps {
 		return statusBadArgument
 	}
@@ -74,7 +74,7 @@ func getHeaderPairs(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, cel.Pairs(list), a[1], a[2])
 }
 
-func getHeaderValue(in *instance, a []uint64) abiStatus {
+func getHeaderValue(in *moduleInstance, a []uint64) abiStatus {
 	m, readOnly := findHeaderMap(in, a[0])
 	if m.Fields == nil && !readOnly {
 		return statusBadArgument
@@ -86,7 +86,7 @@ func getHeaderValue(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, value, a[3], a[4])
 }
 
-func getHeaderMapSize(in *instance, a []uint64) abiStatus {
+func getHeaderMapSize(in *moduleInstance, a []uint64) abiStatus {
 	m, _ := findHeaderMap(in, a[0])
 	if m.Fields == nil {
 		return statusBadArgument
@@ -96,7 +96,7 @@ func getHeaderMapSize(in *instance, a []uint64) abiStatus {
 	return in.writeUint32(a[1], uint32(size)) // header sizes are limited
 }
 
-func setHeaderPairs(in *instance, a []uint64) abiStatus {
+func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	list, ok := decodeHeaderPairs(in.readBytes(a[1], a[2]))
 	if !ok {
 		return statusBadArgument
@@ -122,14 +122,16 @@ func setHeaderPairs(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func addHeaderValue(in *instance, a []uint64) abiStatus     { return setHeaderValue(in, a, true) }
-func replaceHeaderValue(in *instance, a []uint64) abiStatus { return setHeaderValue(in, a, false) }
+func addHeaderValue(in *moduleInstance, a []uint64) abiStatus { return setHeaderValue(in, a, true) }
+func replaceHeaderValue(in *moduleInstance, a []uint64) abiStatus {
+	return setHeaderValue(in, a, false)
+}
 
 // setHeaderValue adds a header to a header map if add is true, and otherwise
 // replaces it. Connection-level headers belong to the proxy and are ignored. If
 // the plugin sets content-length, the header is removed and the body is sent
 // without a length.
-func setHeaderValue(in *instance, a []uint64, add bool) abiStatus {
+func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	name, value := strings.ToLower(string(in.readBytes(a[1], a[2]))), string(in.readBytes(a[3], a[4]))
 	m, ok := mutableHeaderMap(in, a[0])
 	if !ok {
@@ -146,7 +148,7 @@ func setHeaderValue(in *instance, a []uint64, add bool) abiStatus {
 	return statusOK
 }
 
-func removeHeaderValue(in *instance, a []uint64) abiStatus {
+func removeHeaderValue(in *moduleInstance, a []uint64) abiStatus {
 	m, ok := mutableHeaderMap(in, a[0])
 	if !ok {
 		return statusBadArgument

@@ -31,7 +31,7 @@ const minCallResponseLimit = 4 << 20
 
 // A callResult is the response or the failure of an HTTP or gRPC call that a
 // plugin has made.
-type callResult struct {
+type calloutResult struct {
 	head     *message.Head // nil if there are no headers
 	trailers *header.Fields
 	body     []byte
@@ -43,9 +43,11 @@ type callResult struct {
 
 // currentCallResult returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
-func (in *instance) currentCallResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
+func (in *moduleInstance) currentCallResult() calloutResult {
+	return *cmp.Or(in.callResult, &calloutResult{})
+}
 
-func getCallStatus(in *instance, a []uint64) abiStatus {
+func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
 	now := in.currentCallResult()
 	if got := in.writeUint32(a[0], now.status); got != statusOK {
 		return got
@@ -58,19 +60,19 @@ func getCallStatus(in *instance, a []uint64) abiStatus {
 // address tokenAt. The argument limit is the call's timeout, or 0 for none.
 // While the call runs, size bytes are reserved from the memory budget. d is
 // non-nil for a gRPC call, which the plugin can cancel.
-func (in *instance) startCall(
+func (in *moduleInstance) startCallout(
 	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {
 	p := in.plugin
 	if p.callsInFlight.Load() >= maxConcurrentCalls {
-		return in.failOnLimit("concurrent calls")
+		return in.failRequestOnLimit("concurrent calls")
 	}
 	token := p.lastCallToken.Add(1)
 	if got := in.writeUint32(tokenAt, token); got != statusOK {
 		return got
 	}
 	if !p.host.Budget.Hold(int64(size)) {
-		return in.failOnLimit("buffered data")
+		return in.failRequestOnLimit("buffered data")
 	}
 	p.callsInFlight.Add(1)
 	var ctx context.Context
@@ -100,7 +102,7 @@ func callTimeout(millis uint64) time.Duration {
 
 // httpCall implements proxy_http_call, which sends an HTTP request to a
 // cluster.
-func httpCall(in *instance, a []uint64) abiStatus {
+func httpCall(in *moduleInstance, a []uint64) abiStatus {
 	headers, ok := decodeHeaderPairs(in.readBytes(a[2], a[3]))
 	cluster, clusters := string(in.readBytes(a[0], a[1])), in.plugin.host.Clusters
 	// An i32 argument.
@@ -128,12 +130,12 @@ func httpCall(in *instance, a []uint64) abiStatus {
 	// part of the cluster's name.
 	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
 	s, maxBody := in.currentStream, minCallResponseLimit
-	if s != nil && s.ownsExchange {
+	if s != nil && s.onRequestGoroutine {
 		s.x.InjectTrace(q)
 		maxBody = max(maxBody, s.x.BodyLimit())
 	}
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
-	return in.startCall(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
+	return in.startCallout(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
 		func(ctx context.Context, token uint64) { // a 32-bit argument
 			memory := filter.NewReservation(in.plugin.host.Budget)
 			defer memory.Close()
@@ -148,7 +150,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 			} else if err != nil {
 				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
 			}
-			in.invokeRootCallback(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
+			in.invokeRootCallback(nil, &calloutResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
 				countHeaders(head), uint64(len(text)), 0)
 		})
 }

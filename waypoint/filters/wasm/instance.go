@@ -67,7 +67,7 @@ const rootContextID = 1
 // randomSource supplies a plugin's random bytes. wazero's default source is
 // deterministic, so it would produce the same bytes in every instance of every
 // pod.
-type randomSource struct{ instance *instance }
+type randomSource struct{ instance *moduleInstance }
 
 func (r randomSource) Read(p []byte) (int, error) {
 	r.instance.chargeHostCopyBytes(len(p))
@@ -82,13 +82,13 @@ const busyInstanceTimeout = 10 * time.Millisecond
 // memory. Only the goroutine that holds mu may call into it. The instance is
 // also the [context.Context] of those calls, which is how host functions find
 // it.
-type instance struct {
+type moduleInstance struct {
 	context.Context
 	plugin          *plugin
 	mod             api.Module
 	memory          api.Memory
 	linearMemory    *linearMemory
-	cpuSlicesGlobal api.MutableGlobal
+	cpuBudgetGlobal api.MutableGlobal
 	stackGlobal     api.MutableGlobal
 	allocFunc       api.Function
 	// Each entry of callbacks is nil until its first call, because it uses 12
@@ -102,7 +102,7 @@ type instance struct {
 	broken atomic.Bool
 	// overLimit is set before broken if one of the proxy's limits was the
 	// cause.
-	overLimit atomic.Bool
+	exceededLimit atomic.Bool
 	// startupMemoryBytes is the memory that the instance needed to start.
 	startupMemoryBytes int64
 
@@ -121,7 +121,7 @@ type instance struct {
 	// plugin has selected another context.
 	currentStream *streamContext
 	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
-	callResult    *callResult               // the result being delivered, or nil
+	callResult    *calloutResult            // the result being delivered, or nil
 	// config is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
@@ -136,7 +136,7 @@ type instanceKey struct{}
 
 // Value implements [context.Context]. It returns the instance for the key
 // instanceKey{}.
-func (in *instance) Value(key any) any {
+func (in *moduleInstance) Value(key any) any {
 	if key == (instanceKey{}) {
 		return in
 	}
@@ -145,12 +145,12 @@ func (in *instance) Value(key any) any {
 
 // newInstance instantiates the plugin's module, and starts and configures the
 // instance.
-func newInstance(p *plugin) (*instance, error) {
-	in := &instance{
+func newInstance(p *plugin) (*moduleInstance, error) {
+	in := &moduleInstance{
 		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
 		streams: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
 	}
-	err := in.load()
+	err := in.instantiateModule()
 	if err != nil {
 		in.terminate()
 	}
@@ -160,7 +160,7 @@ func newInstance(p *plugin) (*instance, error) {
 	return in, err
 }
 
-func (in *instance) load() error {
+func (in *moduleInstance) instantiateModule() error {
 	var err error
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
@@ -172,14 +172,14 @@ func (in *instance) load() error {
 		return in.describeError(err)
 	}
 	in.mod, in.memory = mod, mod.Memory()
-	in.cpuSlicesGlobal, _ = mod.ExportedGlobal(meter.FuelSlicesGlobal).(api.MutableGlobal)
+	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.FuelSlicesGlobal).(api.MutableGlobal)
 	in.stackGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobal).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
 		if in.allocFunc == nil {
 			in.allocFunc = mod.ExportedFunction(name)
 		}
 	}
-	if in.cpuSlicesGlobal == nil || in.memory == nil || in.allocFunc == nil {
+	if in.cpuBudgetGlobal == nil || in.memory == nil || in.allocFunc == nil {
 		return errors.New("not a Proxy-Wasm module: it does not export proxy_on_memory_allocate")
 	}
 	err = in.initialize()
@@ -190,7 +190,7 @@ func (in *instance) load() error {
 
 // terminate marks the instance as broken, frees its memory, and wakes the
 // requests that are waiting for it. The caller must hold in.mu.
-func (in *instance) terminate() {
+func (in *moduleInstance) terminate() {
 	in.broken.Store(true)
 	for _, s := range in.streams {
 		s.wakeUp()
@@ -209,13 +209,13 @@ func (in *instance) terminate() {
 	// Long-lived requests may still point to the instance.
 	clear(in.streams)
 	clear(in.callbacks[:])
-	in.mod, in.memory, in.allocFunc, in.cpuSlicesGlobal, in.stackGlobal = nil, nil, nil, nil, nil
+	in.mod, in.memory, in.allocFunc, in.cpuBudgetGlobal, in.stackGlobal = nil, nil, nil, nil, nil
 }
 
 // terminatedError returns the error for a request whose instance has
 // terminated.
-func (in *instance) terminatedError() error {
-	if in.overLimit.Load() {
+func (in *moduleInstance) terminatedError() error {
+	if in.exceededLimit.Load() {
 		return limitError("the plugin instance exceeded a limit and lost the request's state")
 	}
 	return errInstanceTerminated
@@ -227,7 +227,7 @@ const shutdownTimeout = 30 * time.Second
 // shutDown terminates an instance of a plugin that is no longer configured. If
 // proxy_on_done returns false, the plugin's timer and calls keep running until
 // it calls proxy_done, for example after it has flushed its telemetry.
-func (in *instance) shutDown() {
+func (in *moduleInstance) shutDown() {
 	if !in.lockIfHealthy() {
 		return
 	}
@@ -254,7 +254,7 @@ func (in *instance) shutDown() {
 
 // pluginDone implements proxy_done. As in Envoy, only the root context can
 // delay its own shutdown.
-func pluginDone(in *instance, _ []uint64) abiStatus {
+func pluginDone(in *moduleInstance, _ []uint64) abiStatus {
 	if in.shutdownDone == nil || in.currentStream != nil {
 		return statusNotFound
 	}
@@ -266,7 +266,7 @@ func pluginDone(in *instance, _ []uint64) abiStatus {
 // initialize runs the module's entry points, creates the root context, and
 // calls proxy_on_vm_start and proxy_on_configure. It returns an error if the
 // plugin traps or rejects its configuration.
-func (in *instance) initialize() error {
+func (in *moduleInstance) initialize() error {
 	entryPoints := []string{"_start"}
 	if in.mod.ExportedFunction("_initialize") != nil {
 		entryPoints = []string{"_initialize", "main"}
@@ -299,7 +299,7 @@ func (in *instance) initialize() error {
 // invoke calls the plugin's callback e for the request s, or for the root
 // context if s is nil. It returns 0 if the plugin does not export the callback.
 // An error terminates the instance. The caller must hold in.mu.
-func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
+func (in *moduleInstance) invoke(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
 	f := in.callbacks[e]
 	if f == nil {
 		if in.broken.Load() {
@@ -326,7 +326,7 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 	in.currentStream = nil
 	if err != nil {
 		err = in.describeError(err)
-		in.overLimit.Store(isLimitError(err))
+		in.exceededLimit.Store(isLimitError(err))
 		in.terminate()
 		return 0, err
 	}
@@ -335,7 +335,7 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 
 // describeError converts the error of a call into the plugin to a single line
 // that names its cause.
-func (in *instance) describeError(err error) error {
+func (in *moduleInstance) describeError(err error) error {
 	if limit, ok := errors.AsType[limitError](err); ok {
 		return limit
 	}
@@ -343,10 +343,10 @@ func (in *instance) describeError(err error) error {
 		return memErr
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
-	if in.cpuSlicesGlobal == nil {
+	if in.cpuBudgetGlobal == nil {
 		return errors.New(text)
 	}
-	switch left := int32(in.cpuSlicesGlobal.Get()); { // the global is an i32
+	switch left := int32(in.cpuBudgetGlobal.Get()); { // the global is an i32
 	case left == meter.StackExceeded:
 		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
 	case left == meter.TableExceeded:
@@ -360,7 +360,7 @@ func (in *instance) describeError(err error) error {
 // lockUnlessBusy locks the instance. It returns false without the lock if one
 // call has held the lock for longer than busyInstanceTimeout, or if the
 // instance is broken.
-func (in *instance) lockUnlessBusy() bool {
+func (in *moduleInstance) lockUnlessBusy() bool {
 	return in.mu.lockWithin(busyInstanceTimeout) && in.unlockIfBroken()
 }
 
@@ -368,14 +368,14 @@ func (in *instance) lockUnlessBusy() bool {
 // instance is broken. It is for callers that need this particular instance, so
 // it waits without a timeout. The wait ends because every call into the plugin
 // has an execution limit.
-func (in *instance) lockIfHealthy() bool {
+func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
 	return in.unlockIfBroken()
 }
 
 // unlockIfBroken releases the lock and returns false if the instance is broken.
 // Otherwise it keeps the lock and returns true.
-func (in *instance) unlockIfBroken() bool {
+func (in *moduleInstance) unlockIfBroken() bool {
 	if in.broken.Load() {
 		in.unlock()
 		return false
@@ -383,14 +383,16 @@ func (in *instance) unlockIfBroken() bool {
 	return true
 }
 
-func (in *instance) unlock() { in.mu.unlock() }
+func (in *moduleInstance) unlock() { in.mu.unlock() }
 
 // invokeRootCallback locks the instance and calls the plugin's callback e for
 // the root context. No request waits for the result. If a call result is given,
 // the plugin may read it during the callback. If shouldDeliver is non-nil, it
 // is called with the lock held, and the callback is skipped if it returns
 // false.
-func (in *instance) invokeRootCallback(shouldDeliver func() bool, a *callResult, e pluginCallback, args ...uint64) {
+func (in *moduleInstance) invokeRootCallback(
+	shouldDeliver func() bool, a *calloutResult, e pluginCallback, args ...uint64,
+) {
 	if !in.lockIfHealthy() {
 		return
 	}
@@ -407,7 +409,7 @@ func (in *instance) invokeRootCallback(shouldDeliver func() bool, a *callResult,
 
 // setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick
 // once per period. A period of 0 stops the timer.
-func (in *instance) setTickPeriod(period time.Duration) {
+func (in *moduleInstance) setTickPeriod(period time.Duration) {
 	if in.stopTicker != nil {
 		close(in.stopTicker)
 		in.stopTicker = nil

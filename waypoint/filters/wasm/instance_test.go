@@ -14,7 +14,7 @@ import (
 )
 
 // lockOnlyInstance locks and returns the only instance of a plugin.
-func lockOnlyInstance(t *testing.T, f *httpFilter) *instance {
+func lockOnlyInstance(t *testing.T, f *httpFilter) *moduleInstance {
 	t.Helper()
 	in := (*f.plugin.instances.Load())[0]
 	if !in.lockIfHealthy() {
@@ -70,7 +70,7 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 // for the other direction does not resume a paused message.
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
-	s := &streamContext{f: f, instance: lockOnlyInstance(t, f)}
+	s := &streamContext{filter: f, instance: lockOnlyInstance(t, f)}
 	s.messages[dirRequest].wake = make(chan struct{}, 1)
 	s.wakeUp()
 	waits := 0
@@ -166,7 +166,7 @@ func TestSharedQueueIsBounded(t *testing.T) {
 	if got := registerQueue(in, []uint64{0, 0, 8}); got != statusOK {
 		t.Fatal(got)
 	}
-	for range maxSharedBytes / entryOverhead {
+	for range maxSharedBytes / entryOverheadBytes {
 		if enqueueSharedQueue(in, []uint64{1, 0, 0}) != statusOK {
 			return
 		}

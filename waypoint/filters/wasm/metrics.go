@@ -42,7 +42,7 @@ func (c *metricRegistry) find(i uint64) (m pluginMetric, ok bool) {
 
 // defineMetric implements proxy_define_metric. As in Envoy, the metric is named
 // wasmcustom.NAME.
-func defineMetric(in *instance, a []uint64) abiStatus {
+func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	text := in.readBytes(a[1], a[2])
 	name, stats, c := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
 	m := pluginMetric{name: name}
@@ -51,8 +51,8 @@ func defineMetric(in *instance, a []uint64) abiStatus {
 	if id := c.ids[name]; id != 0 {
 		return in.writeUint32(a[3], id)
 	}
-	if c.nameBytes += len(name) + entryOverhead; c.nameBytes > maxMetricNameBytes {
-		c.nameBytes -= len(name) + entryOverhead
+	if c.nameBytes += len(name) + entryOverheadBytes; c.nameBytes > maxMetricNameBytes {
+		c.nameBytes -= len(name) + entryOverheadBytes
 		in.plugin.reportError(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure
 	}
@@ -74,7 +74,7 @@ func defineMetric(in *instance, a []uint64) abiStatus {
 	return in.writeUint32(a[3], c.ids[name])
 }
 
-func incrementMetric(in *instance, a []uint64) abiStatus {
+func incrementMetric(in *moduleInstance, a []uint64) abiStatus {
 	m, ok := in.plugin.host.customMetrics.find(a[0])
 	by := int64(a[1]) // an i64 argument
 	switch {
@@ -90,7 +90,7 @@ func incrementMetric(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func recordMetric(in *instance, a []uint64) abiStatus {
+func recordMetric(in *moduleInstance, a []uint64) abiStatus {
 	m, ok := in.plugin.host.customMetrics.find(a[0])
 	switch {
 	case !ok:
@@ -105,7 +105,7 @@ func recordMetric(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func getMetric(in *instance, a []uint64) abiStatus {
+func getMetric(in *moduleInstance, a []uint64) abiStatus {
 	m, ok := in.plugin.host.customMetrics.find(a[0])
 	switch {
 	case !ok:

@@ -24,14 +24,14 @@ import (
 // Envoy has one instance for each worker thread. A plugin here starts with one
 // instance and adds another when all are busy, up to GOMAXPROCS.
 type plugin struct {
-	host               *host
+	host               *pluginHost
 	module             *module
 	name, rootID, vmID string
 	config, vmConfig   []byte
 	environment        map[string]string
 	log                *slog.Logger
 
-	instances      atomic.Pointer[[]*instance]
+	instances      atomic.Pointer[[]*moduleInstance]
 	mu             sync.Mutex // held while adding or removing instances
 	addingInstance atomic.Bool
 	closed         chan struct{} // closed when the plugin is no longer used
@@ -48,7 +48,7 @@ type plugin struct {
 
 // newPlugin creates a plugin and starts its first instance. It returns an error
 // if the plugin fails to start or rejects its configuration.
-func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
+func newPlugin(h *pluginHost, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
 	p := &plugin{
 		host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
 		closed: make(chan struct{}), log: h.Log.With("plugin", name),
@@ -67,7 +67,7 @@ func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin
 			p.environment[key] = value
 		}
 	}
-	p.instances.Store(&[]*instance{})
+	p.instances.Store(&[]*moduleInstance{})
 	return p, p.addInstance()
 }
 
@@ -117,7 +117,7 @@ func (l *logWriter) Write(b []byte) (int, error) {
 
 // acquireInstance returns a locked instance, preferably an idle one. If all
 // instances are busy, it may start another in the background, and waits.
-func (p *plugin) acquireInstance() (*instance, error) {
+func (p *plugin) acquireInstance() (*moduleInstance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
 		if !in.broken.Load() && in.mu.tryLock() {
@@ -125,7 +125,8 @@ func (p *plugin) acquireInstance() (*instance, error) {
 		}
 	}
 	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) &&
-		p.host.memory.canSpare(all[0].startupMemoryBytes) && p.addingInstance.CompareAndSwap(false, true) {
+		p.host.memory.canAffordExtraInstance(all[0].startupMemoryBytes) &&
+		p.addingInstance.CompareAndSwap(false, true) {
 		go func() {
 			defer p.addingInstance.Store(false)
 			if err := p.addInstance(); err != nil {
@@ -151,7 +152,7 @@ func (p *plugin) acquireInstance() (*instance, error) {
 
 // healthyInstance returns an instance that is not broken, even if it is busy.
 // It starts a new instance only if all are broken.
-func (p *plugin) healthyInstance() (*instance, error) {
+func (p *plugin) healthyInstance() (*moduleInstance, error) {
 	// The lock is held while another instance starts, which can take seconds.
 	if in := p.anyHealthyInstance(); in != nil {
 		return in, nil
@@ -164,7 +165,7 @@ func (p *plugin) healthyInstance() (*instance, error) {
 	return p.addInstanceLocked()
 }
 
-func (p *plugin) anyHealthyInstance() *instance {
+func (p *plugin) anyHealthyInstance() *moduleInstance {
 	all, first := *p.instances.Load(), int(p.nextInstance.Add(1))
 	for i := range all {
 		if in := all[(first+i)%len(all)]; !in.broken.Load() {
@@ -183,7 +184,7 @@ func (p *plugin) addInstance() error {
 	return err
 }
 
-func (p *plugin) addInstanceLocked() (*instance, error) {
+func (p *plugin) addInstanceLocked() (*moduleInstance, error) {
 	select {
 	case <-p.closed:
 		return nil, errors.New("the Wasm plugin was removed from the configuration")
@@ -198,7 +199,8 @@ func (p *plugin) addInstanceLocked() (*instance, error) {
 	if p.startErr, p.startFailedAt = err, time.Now(); err != nil {
 		return nil, err
 	}
-	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()), func(in *instance) bool { return in.broken.Load() })
+	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()),
+		func(in *moduleInstance) bool { return in.broken.Load() })
 	all = append(all, in)
 	p.instances.Store(&all)
 	return in, nil
@@ -230,7 +232,7 @@ func (p *plugin) reportError(err error) {
 // recordUnimplemented records that the plugin has called an unimplemented host
 // function. The first call of each function is logged.
 func (p *plugin) recordUnimplemented(function string) {
-	if _, known := p.module.calledUnimplemented.LoadOrStore(function, true); !known {
+	if _, known := p.module.calledUnimplementedFuncs.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
 		p.module.unimplementedCount.Add(1)
 		p.host.notifyChange()
@@ -239,8 +241,8 @@ func (p *plugin) recordUnimplemented(function string) {
 
 // notes returns one note for each unimplemented host function that the module
 // has called.
-func (m *module) notes() (out []string) {
-	m.calledUnimplemented.Range(func(key, _ any) bool {
+func (m *module) unimplementedFuncNotes() (out []string) {
+	m.calledUnimplementedFuncs.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))
 		return true
 	})

@@ -203,12 +203,12 @@ func TestResponseProperties(t *testing.T) {
 	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
 	s := x.Local(f).(*streamContext)
-	for _, s.ownsExchange = range []bool{true, false} {
+	for _, s.onRequestGoroutine = range []bool{true, false} {
 		s.instance.currentStream = s
 		code, _ := s.instance.property([]string{"response", "code"})
 		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
 			binary.LittleEndian.Uint64(code) != 404 {
-			t.Errorf("at its head %v: x-a %q, code %v", s.ownsExchange, a, code)
+			t.Errorf("at its head %v: x-a %q, code %v", s.onRequestGoroutine, a, code)
 		}
 	}
 }

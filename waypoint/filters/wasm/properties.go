@@ -16,7 +16,7 @@ const filterStatePrefix = "wasm."
 // set for one request. Each write counts its name, its value and entryOverhead.
 const maxPropertyBytes = 64 << 10
 
-func getProperty(in *instance, a []uint64) abiStatus {
+func getProperty(in *moduleInstance, a []uint64) abiStatus {
 	path := in.readBytes(a[0], a[1])
 	value, ok := in.property(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
 	if !ok {
@@ -25,7 +25,7 @@ func getProperty(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, value, a[2], a[3])
 }
 
-func (in *instance) property(path []string) ([]byte, bool) {
+func (in *moduleInstance) property(path []string) ([]byte, bool) {
 	switch path[0] {
 	case "plugin_name":
 		return []byte(in.plugin.name), true
@@ -53,7 +53,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 		return []byte(v), true
 	}
 	r := s.recordSnapshot
-	if s.ownsExchange {
+	if s.onRequestGoroutine {
 		r = s.telemetryRecord()
 		if v, ok := s.x.FilterState(filterStatePrefix + path[0]); ok {
 			return []byte(v), true
@@ -71,7 +71,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.ownsExchange && !s.inLogPhase && s.messages[dirResponse].head == nil {
+		if s.onRequestGoroutine && !s.inLogPhase && s.messages[dirResponse].head == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.x.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
@@ -81,7 +81,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	return in.plugin.host.CEL.Raw(r, path...)
 }
 
-func setProperty(in *instance, a []uint64) abiStatus {
+func setProperty(in *moduleInstance, a []uint64) abiStatus {
 	path := in.readBytes(a[0], a[1])
 	value := in.readBytes(a[2], a[3])
 	s := in.currentStream
@@ -89,15 +89,15 @@ func setProperty(in *instance, a []uint64) abiStatus {
 		return statusNotFound
 	}
 	name := strings.TrimSuffix(string(path), "\x00")
-	if s.propertyBytes += len(name) + len(value) + entryOverhead; s.propertyBytes > maxPropertyBytes {
-		s.propertyBytes -= len(name) + len(value) + entryOverhead
-		return in.failOnLimit("properties")
+	if s.propertyBytes += len(name) + len(value) + entryOverheadBytes; s.propertyBytes > maxPropertyBytes {
+		s.propertyBytes -= len(name) + len(value) + entryOverheadBytes
+		return in.failRequestOnLimit("properties")
 	}
 	if s.properties == nil {
 		s.properties = map[string]string{}
 	}
 	s.properties[name] = string(value)
-	if s.ownsExchange && !s.inLogPhase {
+	if s.onRequestGoroutine && !s.inLogPhase {
 		s.x.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
 	}
 	return statusOK

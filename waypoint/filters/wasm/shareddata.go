@@ -10,17 +10,17 @@ import (
 // values and queued messages. Each item is charged entryOverhead extra bytes,
 // which is about the memory that an empty item uses.
 const (
-	maxSharedBytes = 64 << 20
-	entryOverhead  = 128
+	maxSharedBytes     = 64 << 20
+	entryOverheadBytes = 128
 )
 
 // A sharedStore holds the key-value data and the queues that plugins share.
 // Both are scoped by vm_id. It is safe for concurrent use.
 type sharedStore struct {
-	mu     sync.Mutex
-	values map[[2]string]sharedValue // by vm_id and name
-	queues []*sharedQueue
-	size   int
+	mu        sync.Mutex
+	values    map[[2]string]sharedValue // by vm_id and name
+	queues    []*sharedQueue
+	sizeBytes int
 }
 
 type sharedValue struct {
@@ -33,8 +33,8 @@ type sharedValue struct {
 type sharedQueue struct {
 	vmID, name           string
 	messages             [][]byte
-	consumer             *instance // the instance that registered it last
-	pendingNotifications int       // messages not yet announced to consumer
+	consumer             *moduleInstance // the instance that registered it last
+	pendingNotifications int             // messages not yet announced to consumer
 }
 
 // notifyConsumer calls proxy_on_queue_ready in the instance that has registered
@@ -58,15 +58,15 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
-	} else if int64(s.size+more) > min(maxSharedBytes, pool.limit()/8) ||
+	} else if int64(s.sizeBytes+more) > min(maxSharedBytes, pool.limit()/8) ||
 		pool.reserve("shared data", int64(more), 0) != nil {
 		return false
 	}
-	s.size += more
+	s.sizeBytes += more
 	return true
 }
 
-func getSharedData(in *instance, a []uint64) abiStatus {
+func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
@@ -81,7 +81,7 @@ func getSharedData(in *instance, a []uint64) abiStatus {
 	return in.writeUint32(a[4], v.cas)
 }
 
-func setSharedData(in *instance, a []uint64) abiStatus {
+func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	value := in.readBytes(a[2], a[3])
 	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)},
@@ -94,10 +94,10 @@ func setSharedData(in *instance, a []uint64) abiStatus {
 	}
 	more := len(value) - len(old.value)
 	if !exists {
-		more += len(name) + entryOverhead
+		more += len(name) + entryOverheadBytes
 	}
 	if !all.reserve(in.plugin.host.memory, more) {
-		return in.failOnLimit("shared data")
+		return in.failRequestOnLimit("shared data")
 	}
 	if all.values == nil {
 		all.values = map[[2]string]sharedValue{}
@@ -114,15 +114,15 @@ func (s *sharedStore) queueToken(vm, name string) uint32 {
 	})) // there are few queues
 }
 
-func registerQueue(in *instance, a []uint64) abiStatus {
+func registerQueue(in *moduleInstance, a []uint64) abiStatus {
 	all, name := &in.plugin.host.sharedData, string(in.readBytes(a[0], a[1]))
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	// Otherwise another instance or an older configuration has created the
 	// queue.
 	if all.queueToken(in.plugin.vmID, name) == 0 {
-		if !all.reserve(in.plugin.host.memory, len(name)+entryOverhead) {
-			return in.failOnLimit("shared data")
+		if !all.reserve(in.plugin.host.memory, len(name)+entryOverheadBytes) {
+			return in.failRequestOnLimit("shared data")
 		}
 		all.queues = append(all.queues, &sharedQueue{vmID: in.plugin.vmID, name: name})
 	}
@@ -131,7 +131,7 @@ func registerQueue(in *instance, a []uint64) abiStatus {
 	return in.writeUint32(a[2], token)
 }
 
-func resolveQueue(in *instance, a []uint64) abiStatus {
+func resolveQueue(in *moduleInstance, a []uint64) abiStatus {
 	all, vm := &in.plugin.host.sharedData, cmp.Or(string(in.readBytes(a[0], a[1])), in.plugin.vmID)
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -149,7 +149,7 @@ func (s *sharedStore) queueByToken(token uint64) *sharedQueue {
 	return nil
 }
 
-func enqueueSharedQueue(in *instance, a []uint64) abiStatus {
+func enqueueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 	value := in.readBytes(a[1], a[2])
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
@@ -158,8 +158,8 @@ func enqueueSharedQueue(in *instance, a []uint64) abiStatus {
 	if q == nil {
 		return statusNotFound
 	}
-	if !all.reserve(in.plugin.host.memory, len(value)+entryOverhead) {
-		return in.failOnLimit("shared data")
+	if !all.reserve(in.plugin.host.memory, len(value)+entryOverheadBytes) {
+		return in.failRequestOnLimit("shared data")
 	}
 	q.messages = append(q.messages, slices.Clone(value))
 	if q.pendingNotifications++; q.pendingNotifications == 1 {
@@ -168,7 +168,7 @@ func enqueueSharedQueue(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func dequeueSharedQueue(in *instance, a []uint64) abiStatus {
+func dequeueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
 	q := all.queueByToken(a[0])
@@ -182,7 +182,7 @@ func dequeueSharedQueue(in *instance, a []uint64) abiStatus {
 	value := q.messages[0]
 	q.messages[0] = nil
 	q.messages = q.messages[1:]
-	all.reserve(in.plugin.host.memory, -len(value)-entryOverhead)
+	all.reserve(in.plugin.host.memory, -len(value)-entryOverheadBytes)
 	all.mu.Unlock()
 	return copyToPlugin(in, value, a[1], a[2])
 }

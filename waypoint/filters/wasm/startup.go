@@ -19,9 +19,9 @@ const quickStartTimeout = 250 * time.Millisecond
 // Filters keep their pluginStartup alive, so a plugin starts only once for as
 // long as its configuration is in use.
 type pluginStartup struct {
-	result           atomic.Pointer[startupResult] // nil until the first attempt ends
-	chainWaiting     atomic.Bool                   // a chain has been compiled without a filter
-	firstAttemptDone chan struct{}                 // closed when result is first set
+	result             atomic.Pointer[startupResult] // nil until the first attempt ends
+	filterChainWaiting atomic.Bool                   // a chain has been compiled without a filter
+	firstAttemptDone   chan struct{}                 // closed when result is first set
 }
 
 type startupResult struct {
@@ -39,7 +39,7 @@ type startupKey struct {
 // startFilter returns the filter that the function create builds for key, or a
 // *pluginNotReadyError if the filter is not available. The filter must keep a
 // reference to the pluginStartup that is passed to create.
-func (h *host) startFilter(
+func (h *pluginHost) startFilter(
 	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
 	var launch bool
@@ -48,7 +48,7 @@ func (h *host) startFilter(
 		return &pluginStartup{firstAttemptDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
-	wait := launch && h.startingCount.Add(1) == 1
+	wait := launch && h.startingPluginCount.Add(1) == 1
 	if launch {
 		go h.startWithRetry(s, create)
 	}
@@ -61,7 +61,7 @@ func (h *host) startFilter(
 		}
 	}
 	if s.result.Load() == nil {
-		s.chainWaiting.Store(true)
+		s.filterChainWaiting.Store(true)
 	}
 	got := s.result.Load()
 	pending := &filter.Pending{
@@ -80,7 +80,7 @@ func (h *host) startFilter(
 // startWithRetry starts a plugin by calling the function create. If there is
 // not enough memory, it retries for as long as the plugin is configured,
 // because a previous version of the plugin may still hold memory.
-func (h *host) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
+func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
 	target := weak.Make(s)
 	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
@@ -91,7 +91,7 @@ func (h *host) startWithRetry(s *pluginStartup, create func(*pluginStartup) (fil
 
 // attemptStart calls create, stores its result in s, and reports whether to
 // retry.
-func (h *host) attemptStart(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) (retry bool) {
+func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
@@ -99,10 +99,10 @@ func (h *host) attemptStart(s *pluginStartup, create func(*pluginStartup) (filte
 		}
 		first := s.result.Swap(got) == nil
 		if first {
-			h.startingCount.Add(-1)
+			h.startingPluginCount.Add(-1)
 			close(s.firstAttemptDone)
 		}
-		if first && s.chainWaiting.Load() || !first && !retry {
+		if first && s.filterChainWaiting.Load() || !first && !retry {
 			h.notifyChange()
 		}
 	}()

@@ -18,16 +18,16 @@ import (
 // a stream context. It stays in one instance, and its fields are guarded by
 // that instance's lock.
 type streamContext struct {
-	f        *httpFilter
+	filter   *httpFilter
 	x        *filter.Exchange
-	instance *instance
+	instance *moduleInstance
 	id       uint32
 	// messages holds the state of the request and of the response, indexed by
 	// direction.
 	messages [2]messageState
 	// ownsExchange is true while the request's own goroutine is running in the
 	// instance or waiting for the plugin. The exchange x may be used only then.
-	ownsExchange bool
+	onRequestGoroutine bool
 	// recordSnapshot is a copy of the telemetry record from when the last
 	// headers were forwarded. Body callbacks use it, because they may run on
 	// another goroutine.
@@ -78,7 +78,7 @@ var errInstanceTerminated = errors.New("the plugin instance terminated and lost 
 
 // createContext creates the request's context in the instance in. The caller
 // must hold the instance's lock.
-func (s *streamContext) createContext(in *instance) error {
+func (s *streamContext) createContext(in *moduleInstance) error {
 	in.lastContextID++
 	s.instance, s.id = in, in.lastContextID
 	in.streams[s.id] = s
@@ -91,16 +91,16 @@ func (s *streamContext) createContext(in *instance) error {
 // locked. The new context sees a copy of the request headers, and anything that
 // the plugin does with them is discarded. Bodies that already use s keep using
 // it.
-func (s *streamContext) lockOrMigrate() (*streamContext, error) {
+func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
-		s.ownsExchange = true
+		s.onRequestGoroutine = true
 		return s, nil
 	}
-	in, err := s.f.plugin.acquireInstance()
+	in, err := s.filter.plugin.acquireInstance()
 	if err != nil {
 		return s, err
 	}
-	migrated := &streamContext{f: s.f, x: s.x, ownsExchange: true}
+	migrated := &streamContext{filter: s.filter, x: s.x, onRequestGoroutine: true}
 	if err = migrated.createContext(in); err == nil && s.x.Request != nil {
 		head := &message.Head{}
 		head.CopyFrom(s.x.Request)
@@ -112,8 +112,8 @@ func (s *streamContext) lockOrMigrate() (*streamContext, error) {
 		in.unlock()
 		return s, err
 	}
-	s.x.SetLocal(s.f, migrated)
-	s.x.OnEnd(migrated.end)
+	s.x.SetLocal(s.filter, migrated)
+	s.x.OnEnd(migrated.onRequestEnd)
 	return migrated, nil
 }
 
@@ -155,7 +155,7 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	paused, err := s.invokeCallback(direction, messageCallbacks[direction].head, countHeaders(h), !s.x.HasBody())
 	switch {
 	case !paused:
-	case d.lastCallbackStatus == statusStopIteration && s.f.plugin.allowStopIteration && s.x.HasBody() &&
+	case d.lastCallbackStatus == statusStopIteration && s.filter.plugin.allowStopIteration && s.x.HasBody() &&
 		s.x.Request.Upgrade == "":
 		err = s.readWhilePaused(direction)
 	default:
@@ -173,7 +173,7 @@ const statusStopIteration = 1
 
 // takeBody detaches the body of the current message, if that has not happened
 // yet, and returns the pluginBody that streams it through the plugin.
-func (s *streamContext) takeBody(direction int) *pluginBody {
+func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.messages[direction]
 	if d.pluginBody == nil {
 		if s.memory == nil {
@@ -188,7 +188,7 @@ func (s *streamContext) takeBody(direction int) *pluginBody {
 // readWhilePaused passes the body to the plugin while the headers are paused.
 // It returns when the plugin resumes or ends the message.
 func (s *streamContext) readWhilePaused(direction int) error {
-	b := s.takeBody(direction)
+	b := s.interceptBody(direction)
 	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
 	if !s.x.OnAbort(b.Close) {
 		return callout.ErrAborted
@@ -256,14 +256,14 @@ func (s *streamContext) wakeUp() {
 
 // Request implements [filter.HTTP].
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := &streamContext{f: f, x: x, ownsExchange: true}
+	s := &streamContext{filter: f, x: x, onRequestGoroutine: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
 		return s.filterAction(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
 		x.SetLocal(f, s)
-		x.OnEnd(s.end)
+		x.OnEnd(s.onRequestEnd)
 		err = s.processHeaders(dirRequest, x.Request)
 	}
 	if err != nil {
@@ -278,13 +278,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // or failed with err, and returns the filter's action. If the plugin has body
 // or trailer callbacks, it routes the body through the plugin.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
-	reply, has, e := s.takeReply(), &s.f.plugin.module.hasCallback, messageCallbacks[direction]
+	reply, has, e := s.takeReply(), &s.filter.plugin.module.hasCallback, messageCallbacks[direction]
 	if err == nil && reply == nil && s.x.HasBody() &&
 		(has[e.body] || has[e.trailers] || s.messages[direction].pluginBody != nil) {
 		s.snapshotRecord()
-		s.x.SetBodySource(s.takeBody(direction))
+		s.x.SetBodySource(s.interceptBody(direction))
 	}
-	s.ownsExchange = false
+	s.onRequestGoroutine = false
 	s.instance.unlock()
 	return s.filterAction(reply, err)
 }
@@ -337,7 +337,7 @@ func (s *streamContext) snapshotRecord() {
 // the request continues.
 func (s *streamContext) takeReply() (r *filter.Reply) {
 	if r, s.reply = s.reply, nil; r == nil && s.closeRequested {
-		r = newLocalReply(s.f.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
+		r = newLocalReply(s.filter.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
 	}
 	return r
 }
@@ -348,7 +348,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if s == nil || s.bypassed.Load() {
 		return
 	}
-	s, err := s.lockOrMigrate()
+	s, err := s.lockOrReplaceInstance()
 	if err != nil {
 		s.filterAction(nil, err)
 		return
@@ -369,7 +369,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 
 // end is the request's OnEnd callback. It deletes the request's context without
 // calling proxy_on_log, unless Finish has already deleted it.
-func (s *streamContext) end() { s.finish(false) }
+func (s *streamContext) onRequestEnd() { s.finish(false) }
 
 func (s *streamContext) finish(log bool) {
 	if s.finishCalled {
@@ -380,17 +380,17 @@ func (s *streamContext) finish(log bool) {
 		return
 	}
 	defer s.instance.unlock()
-	s.finished, s.ownsExchange, s.inLogPhase = true, true, true
+	s.finished, s.onRequestGoroutine, s.inLogPhase = true, true, true
 	for _, e := range []pluginCallback{onLog, onDone, onDelete} {
 		if e == onLog && !log {
 			continue
 		}
 		if _, err := s.instance.invoke(s, e, uint64(s.id)); err != nil {
-			s.f.plugin.reportError(err)
+			s.filter.plugin.reportError(err)
 			break
 		}
 	}
-	s.ownsExchange = false
+	s.onRequestGoroutine = false
 	delete(s.instance.streams, s.id)
 }
 
@@ -398,7 +398,7 @@ func (s *streamContext) finish(log bool) {
 // the request. It returns nil if the failure policy lets the request continue
 // without the plugin.
 func (s *streamContext) failureReply(err error) *filter.Reply {
-	f := s.f
+	f := s.filter
 	f.plugin.reportError(err)
 	if f.failOpen && !isLimitError(err) {
 		s.bypassed.Store(true)

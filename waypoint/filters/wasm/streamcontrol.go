@@ -4,7 +4,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 
 // continueStream implements proxy_continue_stream, which resumes a request or
 // response that the plugin has paused.
-func continueStream(in *instance, a []uint64) abiStatus {
+func continueStream(in *moduleInstance, a []uint64) abiStatus {
 	s, streamType := in.currentStream, a[0]
 	switch {
 	case streamType > 3:
@@ -20,7 +20,7 @@ func continueStream(in *instance, a []uint64) abiStatus {
 
 // closeStream implements proxy_close_stream, which ends the request without a
 // response from the plugin. The client gets a 503.
-func closeStream(in *instance, a []uint64) abiStatus {
+func closeStream(in *moduleInstance, a []uint64) abiStatus {
 	s, streamType := in.currentStream, a[0]
 	switch {
 	case streamType > 3:
@@ -32,15 +32,15 @@ func closeStream(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-func clearRouteCache(in *instance, _ []uint64) abiStatus {
-	if s := in.currentStream; s != nil && s.ownsExchange && !s.inLogPhase {
+func clearRouteCache(in *moduleInstance, _ []uint64) abiStatus {
+	if s := in.currentStream; s != nil && s.onRequestGoroutine && !s.inLogPhase {
 		s.x.ClearRoute()
 	}
 	return statusOK
 }
 
 // sendLocalResponse implements proxy_send_local_response.
-func sendLocalResponse(in *instance, a []uint64) abiStatus {
+func sendLocalResponse(in *moduleInstance, a []uint64) abiStatus {
 	details := in.readBytes(a[1], a[2])
 	body := in.readBytes(a[3], a[4])
 	packed := in.readBytes(a[5], a[6])

@@ -10,8 +10,8 @@ import (
 // the source in error messages. observe, if not nil, is called for each name
 // that the source uses without declaring it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
-	scratch := t.scratchBytes
-	t.ChargeScratch(3 * len(source)) // the contents of string literals
+	scratch := t.temporaryBytes
+	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
 	t.SpendSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
 	p := parser{lexer: lexer{t: t, chunkName: strings.Clone(chunk), source: source, line: 1}, onReference: observe}
@@ -21,7 +21,7 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 	tree := p.parseChunk()
 	main := (&compiler{compileUnit: &compileUnit{lexer: &p.lexer, strings: map[string]Value{}}}).compile(tree)
 	fn := t.newClosure(&function{env: t.globals}, main, nil)
-	t.scratchBytes = scratch
+	t.temporaryBytes = scratch
 	return fn
 }
 
@@ -41,7 +41,7 @@ type compiler struct {
 	*compileUnit
 	parent             *compiler
 	node               *functionNode
-	out                *funcProto
+	proto              *funcProto
 	freeRegister       int // the first unused register
 	block              *lexicalBlock
 	constants          map[Value]int32
@@ -77,7 +77,7 @@ func (c *compiler) compile(node *functionNode) *funcProto {
 		chunkName: c.chunkName, line: node.line, paramCount: len(node.params), variadic: node.variadic,
 		operandNames: []string{""},
 	}
-	c.node, c.out = node, p
+	c.node, c.proto = node, p
 	c.constants, c.upvalues, c.operandNameIndexes = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
 	c.openBlock(false)
 	c.reserveRegisters(len(node.params), node.line)
@@ -87,10 +87,10 @@ func (c *compiler) compile(node *functionNode) *funcProto {
 	c.emit(opReturn, 0, 0, 0, node.endLine)
 
 	p.code, p.positions = slices.Clone(p.code), slices.Clone(p.positions)
-	p.size += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
+	p.sizeBytes += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
 		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) +
 		8*(cap(p.children)+cap(p.upvalueSources))
-	c.t.ChargeScratch(p.size)
+	c.t.ChargeTemporaryMemory(p.sizeBytes)
 	return p
 }
 
@@ -106,40 +106,40 @@ func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string
 		}
 		o.operandNameIndexes[i] = index
 	}
-	c.out.code = append(c.out.code, instruction{op, uint16(a), b, cc})
-	c.out.positions = append(c.out.positions, o)
-	return len(c.out.code) - 1
+	c.proto.code = append(c.proto.code, instruction{op, uint16(a), b, cc})
+	c.proto.positions = append(c.proto.positions, o)
+	return len(c.proto.code) - 1
 }
 
 func (c *compiler) addOperandName(name string) int32 {
-	c.out.operandNames = append(c.out.operandNames, name)
-	c.out.size += len(name)
-	return int32(len(c.out.operandNames) - 1)
+	c.proto.operandNames = append(c.proto.operandNames, name)
+	c.proto.sizeBytes += len(name)
+	return int32(len(c.proto.operandNames) - 1)
 }
 
-func (c *compiler) nextPC() int { return len(c.out.code) }
+func (c *compiler) nextPC() int { return len(c.proto.code) }
 
 // patchJumps sets the target of the jump instructions at the given positions.
 func (c *compiler) patchJumps(target int, jumps ...int) {
 	for _, pc := range jumps {
-		c.out.code[pc].c = int32(target)
+		c.proto.code[pc].c = int32(target)
 	}
 }
 
 // reserveRegisters allocates n registers and returns the first.
 func (c *compiler) reserveRegisters(n, line int) int {
 	c.freeRegister += n
-	c.useRegisters(c.freeRegister, line)
+	c.recordRegisterUse(c.freeRegister, line)
 	return c.freeRegister - n
 }
 
 // useRegisters records that the function uses the registers below end. It
 // raises a syntax error if end exceeds maxRegisters.
-func (c *compiler) useRegisters(end, line int) {
+func (c *compiler) recordRegisterUse(end, line int) {
 	if end > maxRegisters {
 		c.failAt(line, "function or expression too complex")
 	}
-	c.out.registerCount = max(c.out.registerCount, end)
+	c.proto.registerCount = max(c.proto.registerCount, end)
 }
 
 // bindVariables assigns consecutive registers, starting at first, to variables.
@@ -154,11 +154,11 @@ func (c *compiler) bindVariables(variables []*variable, first, line int) {
 
 // constant adds v to the function's constants if necessary, and returns its RK
 // operand.
-func (c *compiler) constant(v Value) int32 {
+func (c *compiler) constantOperand(v Value) int32 {
 	index, ok := c.constants[v]
 	if !ok {
-		index = int32(len(c.out.constants))
-		c.constants[v], c.out.constants = index, append(c.out.constants, v)
+		index = int32(len(c.proto.constants))
+		c.constants[v], c.proto.constants = index, append(c.proto.constants, v)
 	}
 	return ^index
 }
@@ -169,7 +169,7 @@ func (c *compiler) stringConstant(text string) int32 {
 		v = c.t.String(text)
 		c.strings[text] = v
 	}
-	return c.constant(v)
+	return c.constantOperand(v)
 }
 
 // upvalueIndex returns the index of the upvalue for v, a variable of an
@@ -183,10 +183,10 @@ func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 	if v.owner != c.parent.node {
 		from = upvalueSource{index: c.parent.upvalueIndex(v, line)}
 	}
-	if index = int32(len(c.out.upvalueSources)); index == maxLocals {
+	if index = int32(len(c.proto.upvalueSources)); index == maxLocals {
 		c.failAt(line, "function at line %d has more than %d upvalues", c.node.line, maxLocals)
 	}
-	c.upvalues[v], c.out.upvalueSources = index, append(c.out.upvalueSources, from)
+	c.upvalues[v], c.proto.upvalueSources = index, append(c.proto.upvalueSources, from)
 	return index
 }
 

@@ -24,7 +24,7 @@ func withoutParens(e *expr) *expr {
 func (c *compiler) evalOperand(e *expr) operand {
 	switch inner := withoutParens(e); {
 	case inner.kind == exprConstant:
-		return operand{registerOrConstant: c.constant(inner.value)}
+		return operand{registerOrConstant: c.constantOperand(inner.value)}
 	case inner.kind == exprString:
 		return operand{registerOrConstant: c.stringConstant(inner.text)}
 	case inner.kind == exprLocal && inner.variable.owner == c.node:
@@ -64,7 +64,7 @@ func (c *compiler) evalOperands(e *expr) (left, right int32) {
 // pushExpr evaluates e into the next free register, and reserves and returns
 // that register.
 func (c *compiler) pushExpr(e *expr) int {
-	c.evalInto(e, c.freeRegister)
+	c.evalIntoRegister(e, c.freeRegister)
 	return c.reserveRegisters(1, e.line)
 }
 
@@ -86,7 +86,7 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 // drops extra values and pads with nil.
 func (c *compiler) pushFixedExprs(list []*expr, n, line int) {
 	end := c.freeRegister + n
-	c.useRegisters(end, line)
+	c.recordRegisterUse(end, line)
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
 			c.evalMultiValue(e, int32(max(n-i, 0)))
@@ -104,7 +104,7 @@ func (c *compiler) pushFixedExprs(list []*expr, n, line int) {
 // evalMultiValue evaluates a call or "..." into the registers that start at
 // c.freeRegister, without reserving them.
 func (c *compiler) evalMultiValue(e *expr, want int32) {
-	c.useRegisters(c.freeRegister+1, e.line)
+	c.recordRegisterUse(c.freeRegister+1, e.line)
 	if e.kind == exprCall {
 		c.compileCall(e, opCall, want)
 	} else {
@@ -119,7 +119,7 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 	} else {
 		object := c.loadOperand(c.evalOperand(e.left), e.line)
 		c.freeRegister = slot
-		c.emit(opMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.text), e.right.line, name)
+		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.text), e.right.line, name)
 		name = "method '" + e.right.text + "'"
 	}
 	args := c.pushAllExprs(e.list)
@@ -155,10 +155,10 @@ func (c *compiler) incDepth(e *expr) {
 // evalInto emits code that stores the first value of e in the given register,
 // which is either a variable or c.freeRegister. A variable is written only by
 // the last instruction, because the expression may read it.
-func (c *compiler) evalInto(e *expr, to int) {
+func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incDepth(e)
 	first := c.freeRegister
-	c.useRegisters(first+1, e.line)
+	c.recordRegisterUse(first+1, e.line)
 	switch e = withoutParens(e); e.kind {
 	case exprConstant, exprString:
 		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
@@ -177,8 +177,9 @@ func (c *compiler) evalInto(e *expr, to int) {
 		table, key := c.evalOperands(e)
 		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.node))
 	case exprFunction:
-		c.out.children = append(c.out.children, (&compiler{compileUnit: c.compileUnit, parent: c}).compile(e.function))
-		c.emit(opClosure, to, int32(len(c.out.children)-1), 0, e.line)
+		c.proto.children = append(c.proto.children,
+			(&compiler{compileUnit: c.compileUnit, parent: c}).compile(e.function))
+		c.emit(opClosure, to, int32(len(c.proto.children)-1), 0, e.line)
 	case exprUnary:
 		op, x := opNegate, c.loadOperand(c.evalOperand(e.left), e.line)
 		switch e.operator {
@@ -212,15 +213,15 @@ func (c *compiler) evalIntoFreeRegister(e *expr) {
 	case e.operator == "..":
 		c.compileConcat(e)
 	case e.operator == "and", e.operator == "or":
-		c.evalInto(e.left, to)
+		c.evalIntoRegister(e.left, to)
 		done := c.emit(conditionalJumpOp(e.operator == "or"), 0, int32(to), 0, e.line)
-		c.evalInto(e.right, to)
+		c.evalIntoRegister(e.right, to)
 		c.patchJumps(c.nextPC(), done)
 	default: // a comparison
-		isTrue := c.jumpIf(e, true, nil)
-		c.emit(opMove, to, c.constant(Bool(false)), 0, e.line)
+		isTrue := c.emitConditionalJump(e, true, nil)
+		c.emit(opMove, to, c.constantOperand(Bool(false)), 0, e.line)
 		c.emit(opJump, 0, 0, int32(c.nextPC()+2), e.line)
-		c.patchJumps(c.emit(opMove, to, c.constant(Bool(true)), 0, e.line), isTrue...)
+		c.patchJumps(c.emit(opMove, to, c.constantOperand(Bool(true)), 0, e.line), isTrue...)
 	}
 }
 
@@ -235,7 +236,7 @@ func (c *compiler) compileConcat(e *expr) {
 	for _, part := range parts {
 		c.pushExpr(part)
 	}
-	names := int32(len(c.out.operandNames))
+	names := int32(len(c.proto.operandNames))
 	for _, part := range parts {
 		c.addOperandName(describeExpr(part, c.node))
 	}
@@ -254,14 +255,14 @@ func (c *compiler) compileTable(e *expr) {
 			entries++
 		case i == len(e.list)-2 && value.isMultiValue():
 			c.evalMultiValue(value, allResults)
-			c.emit(opSetItems, table, items+1, 0, value.line)
+			c.emit(opSetConstructorItems, table, items+1, 0, value.line)
 		default:
 			items++
-			c.emit(opSetItem, table, items, c.loadOperand(c.evalOperand(value), value.line), value.line)
+			c.emit(opSetConstructorItem, table, items, c.loadOperand(c.evalOperand(value), value.line), value.line)
 		}
 		c.freeRegister = table + 1
 	}
-	c.out.code[create].b, c.out.code[create].c = items, entries
+	c.proto.code[create].b, c.proto.code[create].c = items, entries
 }
 
 func conditionalJumpOp(truthy bool) opcode {
@@ -274,18 +275,18 @@ func conditionalJumpOp(truthy bool) opcode {
 // jumpIf emits code that jumps if the truth value of e equals the argument
 // want, and otherwise falls through. It appends the positions of the jump
 // instructions to the slice jumps and returns the result.
-func (c *compiler) jumpIf(e *expr, want bool, jumps []int) []int {
+func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 	c.incDepth(e)
 	first := c.freeRegister
 	switch e = withoutParens(e); e.operator {
 	case "not":
-		jumps = c.jumpIf(e.left, !want, jumps)
+		jumps = c.emitConditionalJump(e.left, !want, jumps)
 	case "and", "or":
 		if decisive := e.operator == "or"; want == decisive {
-			jumps = c.jumpIf(e.right, want, c.jumpIf(e.left, want, jumps))
+			jumps = c.emitConditionalJump(e.right, want, c.emitConditionalJump(e.left, want, jumps))
 		} else {
-			skip := c.jumpIf(e.left, decisive, nil)
-			jumps = c.jumpIf(e.right, want, jumps)
+			skip := c.emitConditionalJump(e.left, decisive, nil)
+			jumps = c.emitConditionalJump(e.right, want, jumps)
 			c.patchJumps(c.nextPC(), skip...)
 		}
 	case "==", "~=", "<", "<=", ">", ">=":

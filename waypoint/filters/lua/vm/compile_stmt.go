@@ -37,13 +37,13 @@ func (c *compiler) compileStatement(s *stmt) {
 	case stmtLocalFunction:
 		c.emit(opNil, c.reserveRegisters(1, s.line), 1, 0, s.line)
 		c.bindVariables(s.variables, first, s.line)
-		c.assignOne(&expr{kind: exprLocal, variable: s.variables[0]}, s.values[0], s.line)
+		c.compileSingleAssignment(&expr{kind: exprLocal, variable: s.variables[0]}, s.values[0], s.line)
 		c.freeRegister = first + 1
 		return
 	case stmtCall:
 		c.compileCall(s.values[0], opCall, 0)
 	case stmtAssign:
-		c.assign(s)
+		c.compileAssignment(s)
 	case stmtDo:
 		c.compileScope(s.blocks[0], nil, s.line)
 	case stmtIf:
@@ -74,7 +74,7 @@ func (c *compiler) compileIf(s *stmt) {
 	for i, body := range s.blocks {
 		var skip []int
 		if i < len(s.values) {
-			skip = c.jumpIf(s.values[i], false, nil)
+			skip = c.emitConditionalJump(s.values[i], false, nil)
 		}
 		c.compileScope(body, nil, s.line)
 		if i < len(s.blocks)-1 {
@@ -89,13 +89,13 @@ func (c *compiler) compileLoop(s *stmt) {
 	start, control := c.nextPC(), c.freeRegister
 	switch s.kind {
 	case stmtWhile:
-		c.block.breakJumps = c.jumpIf(s.values[0], false, nil)
+		c.block.breakJumps = c.emitConditionalJump(s.values[0], false, nil)
 		c.compileScope(s.blocks[0], nil, s.line)
 		c.emit(opJump, 0, 0, int32(start), s.line)
 	case stmtRepeat:
 		c.openBlock(false)
 		c.compileStatements(s.blocks[0], false)
-		c.patchJumps(start, c.jumpIf(s.values[0], false, nil)...)
+		c.patchJumps(start, c.emitConditionalJump(s.values[0], false, nil)...)
 		c.closeBlock()
 	case stmtNumericFor:
 		for _, e := range s.values {
@@ -107,7 +107,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.patchJumps(c.nextPC(), prepare)
 	default:
 		c.pushFixedExprs(s.values, 3, s.line)
-		c.useRegisters(control+6, s.line)
+		c.recordRegisterUse(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
 		c.patchJumps(c.emit(opIterate, control, int32(len(s.variables)), 0, s.line), enter)
@@ -146,7 +146,7 @@ func (c *compiler) evalTarget(e *expr) assignTarget {
 	return assignTarget{e, table, c.evalOperand(e.right)}
 }
 
-func (c *compiler) store(to assignTarget, value int32, line int) {
+func (c *compiler) emitStore(to assignTarget, value int32, line int) {
 	first := c.freeRegister
 	switch v := to.variable; {
 	case to.kind == exprIndex:
@@ -164,20 +164,20 @@ func (c *compiler) store(to assignTarget, value int32, line int) {
 	c.freeRegister = first
 }
 
-func (c *compiler) assignOne(to, value *expr, line int) {
+func (c *compiler) compileSingleAssignment(to, value *expr, line int) {
 	if v := to.variable; v != nil && !v.captured {
-		c.evalInto(value, v.register)
+		c.evalIntoRegister(value, v.register)
 		return
 	}
 	target := c.evalTarget(to)
-	c.store(target, c.loadOperand(c.evalOperand(value), line), line)
+	c.emitStore(target, c.loadOperand(c.evalOperand(value), line), line)
 }
 
 // assign evaluates all operands of a multiple assignment first, and then stores
 // the values from right to left, as LuaJIT does.
-func (c *compiler) assign(s *stmt) {
+func (c *compiler) compileAssignment(s *stmt) {
 	if len(s.targets) == 1 && len(s.values) == 1 {
-		c.assignOne(s.targets[0], s.values[0], s.line)
+		c.compileSingleAssignment(s.targets[0], s.values[0], s.line)
 		return
 	}
 	// A table or key that is itself assigned to needs a copy of its old value.
@@ -197,6 +197,6 @@ func (c *compiler) assign(s *stmt) {
 	first := c.freeRegister
 	c.pushFixedExprs(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
-		c.store(to, int32(first+i), s.line)
+		c.emitStore(to, int32(first+i), s.line)
 	}
 }

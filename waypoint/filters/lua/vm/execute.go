@@ -36,7 +36,7 @@ func (t *Thread) executeFrame(f *frame) {
 		case opNil:
 			clear(r[a : a+int(in.b)])
 		case opNewCell:
-			s.alloc(cellSize)
+			s.chargeAllocation(cellSize)
 			s.remainingSteps -= 4
 			r[a] = (&upvalueCell{v: r[a]}).value()
 		case opGetCell:
@@ -77,7 +77,7 @@ func (t *Thread) executeFrame(f *frame) {
 			if !t.setIndexed(r[a], key, v) {
 				return
 			}
-		case opMethod:
+		case opLoadMethod:
 			object := rk(in.b)
 			r[a+1] = object
 			if !t.getIndexed(object, rk(in.c), base+a) {
@@ -86,10 +86,10 @@ func (t *Thread) executeFrame(f *frame) {
 		case opNewTable:
 			s.remainingSteps -= 10
 			r[a] = s.NewTable(int(in.b), int(in.c)).Value()
-		case opSetItem:
-			s.setItem(r[a].Table(), int(in.b), rk(in.c))
-		case opSetItems:
-			s.setItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.top])
+		case opSetConstructorItem:
+			s.setConstructorItem(r[a].Table(), int(in.b), rk(in.c))
+		case opSetConstructorItems:
+			s.setConstructorItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.top])
 		case opAdd, opSub, opMul, opDiv, opMod, opPow, opNegate:
 			x, y := rk(in.b), rk(in.c)
 			switch {
@@ -146,14 +146,14 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.resolveCount(in.b, base+a+1),
+			t.enterCall(base+a, t.resolveValueCount(in.b, base+a+1),
 				resultTarget{firstSlot: int32(base + a), wantedCount: in.c})
 			return
 		case opTailCall:
-			t.tailCall(f, base+a, t.resolveCount(in.b, base+a+1))
+			t.tailCall(f, base+a, t.resolveValueCount(in.b, base+a+1))
 			return
 		case opReturn:
-			t.returnFromCall(base+a, t.resolveCount(in.b, base+a))
+			t.returnFromCall(base+a, t.resolveValueCount(in.b, base+a))
 			return
 		case opForPrepare:
 			t.checkLoopValues(r[a : a+3])
@@ -184,7 +184,7 @@ func (t *Thread) executeFrame(f *frame) {
 // resolveCount returns the number of values that an instruction's count n
 // refers to. For allResults, that is the number of values from stack slot first
 // to the top.
-func (t *Thread) resolveCount(n int32, first int) int {
+func (t *Thread) resolveValueCount(n int32, first int) int {
 	if n == allResults {
 		return t.top - first
 	}
@@ -244,13 +244,13 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 	}
 	copy(t.stack[f.functionSlot:], t.stack[slot:t.top])
 	t.frames = t.frames[:len(t.frames)-1]
-	t.enterCall(int(f.functionSlot), args, f.results)
+	t.enterCall(int(f.functionSlot), args, f.resultTarget)
 }
 
 // newClosure creates a closure of p inside the function parent, whose registers
 // are r.
 func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
-	s.alloc(functionSize + 8*len(p.upvalueSources))
+	s.chargeAllocation(functionSize + 8*len(p.upvalueSources))
 	s.remainingSteps -= 10 + len(p.upvalueSources)
 	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
 	for i, c := range p.upvalueSources {

@@ -16,11 +16,11 @@ func (s *State) openBaseLibrary() {
 		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
 		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckAny(1))) },
 		"rawequal": func(t *Thread) int {
-			t.spendOnCompare(t.Arg(1))
+			t.spendStepsForCompare(t.Arg(1))
 			return t.Return(Bool(rawEqual(t.CheckAny(1), t.CheckAny(2))))
 		},
 		"rawget": func(t *Thread) int {
-			t.spendOnCompare(t.Arg(2))
+			t.spendStepsForCompare(t.Arg(2))
 			return t.Return(t.CheckTable(1).Get(t.CheckAny(2)))
 		},
 		"rawset": func(t *Thread) int {
@@ -38,30 +38,30 @@ func (s *State) openBaseLibrary() {
 	for k := range names {
 		names[k] = s.String(Kind(k).String())
 	}
-	s.SetField(s.globals, "type", s.Function(func(t *Thread) int { return t.Return(names[t.CheckAny(1).Kind()]) }))
+	s.SetField(s.globals, "type", s.NewFunction(func(t *Thread) int { return t.Return(names[t.CheckAny(1).Kind()]) }))
 	s.SetField(s.globals, "_VERSION", s.String("Lua 5.1"))
 
-	next := s.Function(NextEntry)
+	next := s.NewFunction(NextEntry)
 	s.SetField(s.globals, "next", next)
-	s.SetField(s.globals, "pairs", s.iteratorFactory(eventPairs, next, Value{}))
-	s.SetField(s.globals, "ipairs", s.iteratorFactory(eventIpairs, s.Function(ipairsNext), Int(0)))
+	s.SetField(s.globals, "pairs", s.newPairsFunction(eventPairs, next, Value{}))
+	s.SetField(s.globals, "ipairs", s.newPairsFunction(eventIpairs, s.NewFunction(ipairsNext), Int(0)))
 }
 
 // iteratorFactory returns Lua's pairs or ipairs function, depending on the
 // metamethod e.
-func (s *State) iteratorFactory(e metaEvent, iterator, start Value) Value {
-	return s.Function(func(t *Thread) int {
+func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
+	return s.NewFunction(func(t *Thread) int {
 		handler := t.metamethod(t.Arg(1), e)
 		if handler.IsNil() {
 			return t.Return(iterator, t.CheckTable(1).Value(), start)
 		}
 		// The metamethod takes the place of this call, and returns its results.
 		f, object := *t.frameAt(0), t.Arg(1)
-		t.incDepth()
+		t.incGoStackDepth()
 		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.functionSlot)
 		t.Return(handler, object)
-		t.enterCall(int(f.functionSlot), 1, f.results)
-		t.decDepth()
+		t.enterCall(int(f.functionSlot), 1, f.resultTarget)
+		t.decGoStackDepth()
 		return resultsPending
 	}, iterator)
 }
@@ -87,23 +87,23 @@ func ipairsNext(t *Thread) int {
 func baseAssert(t *Thread) int {
 	switch {
 	case t.CheckAny(1).Truthy():
-		return t.args
-	case t.args < 2:
+		return t.argCount
+	case t.argCount < 2:
 		t.Errorf("assertion failed!")
 	}
 	// Unlike PUC Lua, LuaJIT adds the position.
-	t.raiseAt(t.Arg(2), 1)
+	t.raiseAtLevel(t.Arg(2), 1)
 	return 0
 }
 
 func baseError(t *Thread) int {
-	t.raiseAt(t.Arg(1), t.OptInt(2, 1))
+	t.raiseAtLevel(t.Arg(1), t.OptInt(2, 1))
 	return 0
 }
 
 // raiseAt raises v as an error. If v is a string or a number and level is
 // positive, it adds the source position of that stack level as a prefix.
-func (t *Thread) raiseAt(v Value, level int) {
+func (t *Thread) raiseAtLevel(v Value, level int) {
 	if text, ok := v.AsString(); ok && level > 0 {
 		b := stringBuilder{t: t}
 		b.write(t.positionAt(level))
@@ -127,27 +127,27 @@ func xpcall(t *Thread) int {
 // protectedCall marks the frame of the running Native as one that catches
 // errors, and starts the call of the function in the given stack slot.
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
-	t.incDepth() // pcall(pcall, pcall, ...) recurses in Go.
+	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).catchMode = how
 	t.enterCall(slot, t.top-slot-1, resultTarget{
 		firstSlot: int32(slot), wantedCount: allResults, continuation: thenFinishPcall,
 	})
-	t.decDepth()
+	t.decGoStackDepth()
 	return resultsPending
 }
 
 func selectArgs(t *Thread) int {
 	if s := t.Arg(1).str(); s != nil && strings.HasPrefix(s.text, "#") {
-		return t.Return(Int(t.args - 1))
+		return t.Return(Int(t.argCount - 1))
 	}
 	i := t.CheckInt(1)
 	if i < 0 {
-		i += t.args
+		i += t.argCount
 	}
 	if i < 1 {
 		t.ArgError(1, "index out of range")
 	}
-	return max(t.args-i, 0)
+	return max(t.argCount-i, 0)
 }
 
 // maxResults is LuaJIT's limit on the values that a library function returns.
@@ -236,7 +236,7 @@ func (t *Thread) displayString(v Value) string {
 
 func printValues(t *Thread) int {
 	b := stringBuilder{t: t}
-	for i := 1; i <= t.args; i++ {
+	for i := 1; i <= t.argCount; i++ {
 		if i > 1 {
 			b.write("\t")
 		}
@@ -256,7 +256,7 @@ func getMetatable(t *Thread) int {
 
 func setMetatable(t *Thread) int {
 	table, meta := t.CheckTable(1), t.Arg(2)
-	if t.args < 2 || meta.Table() == nil && !meta.IsNil() {
+	if t.argCount < 2 || meta.Table() == nil && !meta.IsNil() {
 		t.ArgError(2, "nil or table expected")
 	}
 	if !t.metamethod(table.Value(), eventMetatable).IsNil() {
@@ -278,7 +278,7 @@ func baseLoad(t *Thread) int {
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a separate call turns a syntax error into a result.
 	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.goStackDepth
-	fn, err := t.tryCall(t.Function(func(t *Thread) int {
+	fn, err := t.tryCall(t.NewFunction(func(t *Thread) int {
 		if !isText {
 			source = readSource(t, reader)
 		}
@@ -356,7 +356,7 @@ func setEnv(t *Thread) int {
 	env, fn := t.CheckTable(2), envFunctionArg(t)
 	switch {
 	case fn == nil:
-		t.Unsupported("setfenv(0) is not supported")
+		t.RaiseUnsupported("setfenv(0) is not supported")
 	case fn.proto == nil:
 		t.Errorf("'setfenv' cannot change environment of given object")
 	default:

@@ -14,7 +14,7 @@ func coroutineLibrary() Library {
 		},
 		"wrap": func(t *Thread) int {
 			co := newCoroutine(t)
-			return t.Return(t.Function(func(t *Thread) int {
+			return t.Return(t.NewFunction(func(t *Thread) int {
 				n, err := t.resumeCoroutine(co, 1)
 				if err == nil {
 					return n
@@ -25,7 +25,7 @@ func coroutineLibrary() Library {
 				panic(err)
 			}, co.value()))
 		},
-		"yield":       func(t *Thread) int { return t.Yield(t.args) },
+		"yield":       func(t *Thread) int { return t.Yield(t.argCount) },
 		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nativeCalls == 0)) },
 		"running": func(t *Thread) int {
 			t.visibleToScript = true
@@ -40,7 +40,7 @@ func coroutineLibrary() Library {
 
 func newCoroutine(t *Thread) *Thread {
 	fn := t.checkKind(1, KindFunction)
-	t.alloc(threadSize)
+	t.chargeAllocation(threadSize)
 	t.SpendSteps(50)
 	co := &Thread{State: t.State}
 	co.Push(fn)
@@ -57,12 +57,12 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	case co.status != statusSuspended || co.IsTask(): // Only the host resumes a task.
 		return 0, &Error{value: t.String("cannot resume running coroutine")}
 	}
-	args := t.stack[t.base+first-1 : t.base+t.args]
-	t.incDepth()
+	args := t.stack[t.base+first-1 : t.base+t.argCount]
+	t.incGoStackDepth()
 	co.task, t.status = t.task, statusNormal
 	err := co.resume(func() { co.Return(args...) })
 	co.task, t.status = nil, statusRunning
-	t.decDepth()
+	t.decGoStackDepth()
 	if err != nil {
 		if err.AbortReason != nil {
 			if err.position == "" {

@@ -64,7 +64,7 @@ func stringFormat(t *Thread) int {
 // write formats argument number arg of the running Native and writes it to out.
 func (c formatSpec) write(out *stringBuilder, arg int) {
 	t := out.t
-	if arg > t.args {
+	if arg > t.argCount {
 		t.ArgError(arg, "no value")
 	}
 	switch c.verb {

@@ -30,7 +30,7 @@ func (s *State) newMathLibrary() *Table {
 		"max": minMaxFunc(func(best, x float64) bool { return best > x }),
 		"random": func(t *Thread) int {
 			r := rand.New(t.random).Float64()
-			switch t.args {
+			switch t.argCount {
 			case 0:
 			case 1:
 				r = math.Floor(r*t.CheckNumber(1)) + 1
@@ -84,11 +84,11 @@ func log10(x float64) float64 {
 // minMaxFunc returns an implementation of math.min or math.max. The function
 // keep reports whether the minimum or maximum found so far (best) should be
 // kept instead of x.
-func minMaxFunc(keep func(best, x float64) bool) Native {
+func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	return func(t *Thread) int {
-		t.SpendSteps(t.args)
+		t.SpendSteps(t.argCount)
 		best := t.CheckNumber(1)
-		for i := 2; i <= t.args; i++ {
+		for i := 2; i <= t.argCount; i++ {
 			if x := t.CheckNumber(i); !keep(best, x) {
 				best = x
 			}
@@ -107,17 +107,17 @@ func checkUint32Arg(t *Thread, i int) uint32 {
 // bitLibrary returns LuaJIT's operations on 32-bit integers.
 func bitLibrary() Library {
 	result := func(t *Thread, v uint32) int { return t.Return(Int(int(int32(v)))) }
-	unary := func(f func(uint32) uint32) Native {
+	unary := func(f func(uint32) uint32) NativeFunc {
 		return func(t *Thread) int { return result(t, f(checkUint32Arg(t, 1))) }
 	}
-	shift := func(f func(x uint32, n int) uint32) Native {
+	shift := func(f func(x uint32, n int) uint32) NativeFunc {
 		return func(t *Thread) int { return result(t, f(checkUint32Arg(t, 1), int(checkUint32Arg(t, 2)&31))) }
 	}
-	fold := func(f func(x, y uint32) uint32) Native {
+	fold := func(f func(x, y uint32) uint32) NativeFunc {
 		return func(t *Thread) int {
-			t.SpendSteps(t.args / 4)
+			t.SpendSteps(t.argCount / 4)
 			v := checkUint32Arg(t, 1)
-			for i := 2; i <= t.args; i++ {
+			for i := 2; i <= t.argCount; i++ {
 				v = f(v, checkUint32Arg(t, i))
 			}
 			return result(t, v)

@@ -7,7 +7,7 @@ import (
 )
 
 func stringLibrary() Library {
-	transform := func(change func([]byte)) Native {
+	transform := func(change func([]byte)) NativeFunc {
 		return func(t *Thread) int {
 			text := t.CheckString(1)
 			t.SpendSteps(len(text) / 4)
@@ -17,7 +17,7 @@ func stringLibrary() Library {
 			return t.Return(adoptString(b))
 		}
 	}
-	each := func(change func(byte) byte) Native {
+	each := func(change func(byte) byte) NativeFunc {
 		return transform(func(b []byte) {
 			for i, c := range b {
 				b[i] = change(c)
@@ -67,8 +67,8 @@ func stringByte(t *Thread) int {
 }
 
 func stringChar(t *Thread) int {
-	t.SpendSteps(t.args)
-	b := make([]byte, t.args)
+	t.SpendSteps(t.argCount)
+	b := make([]byte, t.argCount)
 	for i := range b {
 		c := t.CheckInt(i + 1)
 		if c < 0 || c > math.MaxUint8 {
@@ -128,7 +128,7 @@ func stringFind(t *Thread, positions bool) int {
 
 func stringGmatch(t *Thread) int {
 	text, pattern, next := t.CheckString(1), t.CheckString(2), 0
-	return t.Return(t.Function(func(t *Thread) int {
+	return t.Return(t.NewFunction(func(t *Thread) int {
 		p := patternMatcher{t: t, text: text, pattern: pattern}
 		from, end := p.search(next, false)
 		if end == noMatch {

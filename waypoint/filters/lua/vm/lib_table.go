@@ -8,9 +8,9 @@ func tableLibrary() Library {
 		"unpack": unpack,
 		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
 		"pack": func(t *Thread) int {
-			table := t.NewTable(t.args, 1)
-			t.setItems(table, 1, t.stack[t.base:t.top])
-			t.SetField(table, "n", Int(t.args))
+			table := t.NewTable(t.argCount, 1)
+			t.setConstructorItems(table, 1, t.stack[t.base:t.top])
+			t.SetField(table, "n", Int(t.argCount))
 			return t.Return(table.Value())
 		},
 		"maxn": func(t *Thread) int {
@@ -51,17 +51,17 @@ func tableNew(t *Thread) int {
 
 func tableClear(t *Thread) int {
 	table := t.CheckTable(1)
-	table.array, table.entries, table.index, table.numericKeyCount = nil, nil, nil, 0
+	table.array, table.entries, table.hashIndex, table.numericKeyCount = nil, nil, nil, 0
 	return 0
 }
 
 func tableInsert(t *Thread) int {
 	table := t.CheckTable(1)
-	if t.args == 2 {
+	if t.argCount == 2 {
 		t.Append(table, t.Arg(2))
 		return 0
 	}
-	if t.args != 3 {
+	if t.argCount != 3 {
 		t.Errorf("wrong number of arguments to 'insert'")
 	}
 	position, n := t.CheckInt(2), table.Len()

@@ -40,7 +40,7 @@ func TestSameAsLuaJIT(t *testing.T) {
 			if strings.HasPrefix(results[i], "syntax error") {
 				t.Errorf("seed %d: the generator wrote an invalid program: %s", first+uint64(i), results[i])
 			}
-			if got := runGenerated(t, source); got != results[i] {
+			if got := runGeneratedProgram(t, source); got != results[i] {
 				t.Errorf("seed %d: %s", first+uint64(i), firstDifference(got, results[i]))
 				if *programCount == 1 {
 					t.Log("\n" + source)

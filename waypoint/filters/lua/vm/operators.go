@@ -87,7 +87,7 @@ func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Va
 // the value and a nil handler, or the object to pass to an __index function and
 // that function.
 func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
-	t.spendOnCompare(key)
+	t.spendStepsForCompare(key)
 	operand := 0
 	for range maxIndexChain {
 		table := object.Table()
@@ -148,7 +148,7 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.spendOnCompare(key)
+			t.spendStepsForCompare(key)
 			t.startMetamethod(resultTarget{}, handler, object, key, v)
 			return false
 		}
@@ -166,7 +166,7 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	} else if key.isNumber() && !rawEqual(key, key) {
 		t.runtimeError("table index is NaN")
 	}
-	t.spendOnCompare(key)
+	t.spendStepsForCompare(key)
 	t.Set(table, key, v)
 }
 
@@ -268,7 +268,7 @@ func (t *Thread) less(x, y Value) bool {
 		return x.float() < y.float()
 	}
 	if a, b := x.str(), y.str(); a != nil && b != nil {
-		t.spendOnCompare(x)
+		t.spendStepsForCompare(x)
 		return a.text < b.text
 	}
 	handler := t.eitherMetamethod(x, y, eventLess)
@@ -349,7 +349,7 @@ func (s *State) joinStrings(parts []Value) Value {
 	}
 	b := s.lastConcatBuf
 	if first := parts[0].str(); first == s.lastConcat && size <= cap(b) {
-		s.alloc(stringSize + size - len(b))
+		s.chargeAllocation(stringSize + size - len(b))
 		s.SpendStepsForBytes(size - len(b))
 		parts = parts[1:]
 	} else if len(first.text) > size/2 {

@@ -35,7 +35,7 @@ func (p *parser) reportReference(name string) {
 }
 
 func (p *parser) chargeNodeCost() {
-	p.t.ChargeScratch(nodeSize)
+	p.t.ChargeTemporaryMemory(nodeSize)
 	p.t.SpendSteps(50)
 }
 
@@ -316,7 +316,7 @@ func (p *parser) parseExprList() []*expr {
 	return list
 }
 
-func (p *parser) parseExpr() *expr { return p.parseOperation(0) }
+func (p *parser) parseExpr() *expr { return p.parseOperatorExpr(0) }
 
 const unaryPrecedence = 7
 
@@ -344,11 +344,11 @@ func precedence(t token) int {
 
 // parseOperation parses an expression whose operators have a higher precedence
 // than floor.
-func (p *parser) parseOperation(floor int) *expr {
+func (p *parser) parseOperatorExpr(floor int) *expr {
 	p.incDepth()
 	var e *expr
 	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
-		e = p.parseOperation(unaryPrecedence)
+		e = p.parseOperatorExpr(unaryPrecedence)
 		if operator == "-" && e.value.isNumber() {
 			e.value = Number(-e.value.float())
 		} else {
@@ -363,7 +363,7 @@ func (p *parser) parseOperation(floor int) *expr {
 		if operator == ".." || operator == "^" { // These associate to the right.
 			level--
 		}
-		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.parseOperation(level)})
+		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.parseOperatorExpr(level)})
 	}
 	p.depth--
 	return e

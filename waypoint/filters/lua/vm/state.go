@@ -116,7 +116,7 @@ func (s *State) SpendSteps(n int) {
 func (s *State) SpendStepsForBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
 // spendOnCompare charges the steps for comparing v with another value.
-func (s *State) spendOnCompare(v Value) {
+func (s *State) spendStepsForCompare(v Value) {
 	if o := v.str(); o != nil {
 		s.SpendStepsForBytes(len(o.text))
 	}
@@ -133,7 +133,7 @@ func (s *State) NewTask(host any) *Thread {
 		t = &Thread{State: s}
 		t.task = t
 	}
-	t.host, t.status, t.nextTask = host, statusSuspended, s.tasks
+	t.hostData, t.status, t.nextTask = host, statusSuspended, s.tasks
 	if s.tasks != nil {
 		s.tasks.previousTask = t
 	}
@@ -142,7 +142,7 @@ func (s *State) NewTask(host any) *Thread {
 }
 
 // Host returns the argument of NewTask for the task that t is running in.
-func (t *Thread) Host() any { return t.task.host }
+func (t *Thread) HostData() any { return t.task.hostData }
 
 // IsTask reports whether t is a task rather than a coroutine of the script.
 func (t *Thread) IsTask() bool { return t.task == t }
@@ -168,7 +168,7 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 
 // Wait unlocks the state while f runs, so that other tasks can use it. f must
 // not use the state or its values.
-func (t *Thread) Wait(f func()) {
+func (t *Thread) RunUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth
 	t.task.allocatedBytes += s.totalAllocatedBytes
@@ -201,8 +201,8 @@ func (s *State) CloseTask(t *Thread) {
 		t.stack, t.frames, s.spareTask = stack, frames[:0], t
 	}
 	if s.closedTaskBytes > max(s.reachableBytes/4, unreservedSlackBytes) || s.reservedBytes == 0 {
-		s.measure()
+		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
-		s.reserveFor(s.reachableBytes)
+		s.adjustReservation(s.reachableBytes)
 	}
 }

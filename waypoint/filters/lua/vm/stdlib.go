@@ -7,12 +7,12 @@ import (
 )
 
 // A Library is a set of [Native] functions, keyed by name.
-type Library map[string]Native
+type Library map[string]NativeFunc
 
 // register adds the functions of a library to a table.
 func (s *State) register(t *Table, library Library) {
 	for _, name := range slices.Sorted(maps.Keys(library)) {
-		s.SetField(t, name, s.Function(library[name]))
+		s.SetField(t, name, s.NewFunction(library[name]))
 	}
 }
 
@@ -50,8 +50,8 @@ func (s *State) openLibraries() {
 			if library, rest, ok := strings.Cut(name, "."); ok {
 				table, field = s.globals.Field(library).Table(), rest
 			}
-			s.SetField(table, field, s.Function(func(t *Thread) int {
-				t.Unsupported("%s is not supported: %s", name, feature.reason)
+			s.SetField(table, field, s.NewFunction(func(t *Thread) int {
+				t.RaiseUnsupported("%s is not supported: %s", name, feature.reason)
 				return 0
 			}))
 		}
@@ -113,17 +113,17 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	s.SetField(pkg, "path", s.String(""))
 	s.SetField(pkg, "cpath", s.String(""))
 	s.SetField(pkg, "config", s.String("/\n;\n?\n!\n-\n"))
-	s.SetField(pkg, "seeall", s.Function(packageSeeAll))
+	s.SetField(pkg, "seeall", s.NewFunction(packageSeeAll))
 	for name, f := range (Library{"new": tableNew, "clear": tableClear}) {
-		s.SetField(preload, "table."+name, s.Function(func(t *Thread) int {
-			t.Push(t.Function(f))
+		s.SetField(preload, "table."+name, s.NewFunction(func(t *Thread) int {
+			t.Push(t.NewFunction(f))
 			if table := loaded.Field("table").Table(); table != nil {
 				t.SetField(table, name, t.stack[t.top-1])
 			}
 			return 1
 		}, loaded.Value()))
 	}
-	s.SetField(s.globals, "require", s.Function(func(t *Thread) int {
+	s.SetField(s.globals, "require", s.NewFunction(func(t *Thread) int {
 		text := t.CheckString(1)
 		name := t.String(text)
 		if v := loaded.Get(name); v.Truthy() {
@@ -131,7 +131,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 		}
 		loader := preload.Get(name)
 		if loader.function() == nil {
-			t.Unsupported("module '%s' not found: it is neither built in nor in package.preload", text)
+			t.RaiseUnsupported("module '%s' not found: it is neither built in nor in package.preload", text)
 		}
 		if v := t.Call(loader, name); !v.IsNil() {
 			t.Set(loaded, name, v)
@@ -140,7 +140,9 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 		}
 		return t.Return(loaded.Get(name))
 	}, loaded.Value(), preload.Value()))
-	s.SetField(s.globals, "module", s.Function(func(t *Thread) int { return defineModule(t, loaded) }, loaded.Value()))
+	s.SetField(s.globals, "module", s.NewFunction(func(t *Thread) int {
+		return defineModule(t, loaded)
+	}, loaded.Value()))
 	return pkg
 }
 
@@ -168,7 +170,7 @@ func defineModule(t *Thread, loaded *Table) int {
 	if caller := t.frameAt(1); caller.currentPos() != nil {
 		caller.fn.env = m
 	}
-	for i := 2; i <= t.args; i++ {
+	for i := 2; i <= t.argCount; i++ {
 		t.Call(t.Arg(i), m.Value())
 	}
 	return 0
@@ -186,10 +188,10 @@ func packageSeeAll(t *Thread) int {
 // newIOLibrary returns the part of Lua's io library that scripts use for
 // logging.
 func (s *State) newIOLibrary() *Table {
-	write := func(first int) Native {
+	write := func(first int) NativeFunc {
 		return func(t *Thread) int {
 			b := stringBuilder{t: t}
-			for i := first; i <= t.args; i++ {
+			for i := first; i <= t.argCount; i++ {
 				b.write(t.CheckString(i))
 			}
 			t.print(strings.TrimSuffix(unsafeString(b.bytes), "\n"))
@@ -236,7 +238,7 @@ func debugLibrary() Library {
 		"gethook": func(t *Thread) int { return t.Return(Value{}) },
 		"sethook": func(t *Thread) int {
 			if !t.Arg(1).IsNil() {
-				t.Unsupported("debug hooks are not supported")
+				t.RaiseUnsupported("debug hooks are not supported")
 			}
 			return 0
 		},

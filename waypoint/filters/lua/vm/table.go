@@ -18,7 +18,7 @@ type Table struct {
 	// index is an open-addressing hash table whose elements are positions in
 	// entries, plus one. It is nil if entries is short enough for a linear
 	// search.
-	index           []int32
+	hashIndex       []int32
 	meta            *Table
 	numericKeyCount int32 // how many keys in entries are numbers
 	gcMark          uint32
@@ -36,8 +36,8 @@ const maxLinearEntries = 8
 // NewTable returns an empty table with capacity for the given number of array
 // elements and other entries.
 func (s *State) NewTable(array, entries int) *Table {
-	s.alloc(tableSize + array*valueSize + entriesSize(entries))
-	s.SpendStepsForBytes(array*valueSize + entries*entrySize)
+	s.chargeAllocation(tableSize + array*valueSize + entriesSize(entries))
+	s.SpendStepsForBytes(array*valueSize + entries*tableEntrySize)
 	t := &Table{}
 	if array > 0 {
 		t.array = make([]Value, 0, array)
@@ -55,7 +55,7 @@ func hashIndexLen(entries int) int {
 	return 1 << bits.Len(uint(entries+entries/2))
 }
 
-func entriesSize(entries int) int { return entries*entrySize + 4*hashIndexLen(entries) }
+func entriesSize(entries int) int { return entries*tableEntrySize + 4*hashIndexLen(entries) }
 
 func hashOf(key Value) uint32 {
 	if s := key.str(); s != nil {
@@ -68,8 +68,8 @@ func hashOf(key Value) uint32 {
 }
 
 // find returns the position of key in entries, or -1.
-func (t *Table) find(key Value, hash uint32) int {
-	if t.index == nil {
+func (t *Table) findEntry(key Value, hash uint32) int {
+	if t.hashIndex == nil {
 		for i := range t.entries {
 			if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
 				return i
@@ -77,9 +77,9 @@ func (t *Table) find(key Value, hash uint32) int {
 		}
 		return -1
 	}
-	mask := uint32(len(t.index) - 1)
-	for slot := hash & mask; t.index[slot] != 0; slot = (slot + 1) & mask {
-		i := int(t.index[slot] - 1)
+	mask := uint32(len(t.hashIndex) - 1)
+	for slot := hash & mask; t.hashIndex[slot] != 0; slot = (slot + 1) & mask {
+		i := int(t.hashIndex[slot] - 1)
 		if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
 			return i
 		}
@@ -103,7 +103,7 @@ func (t *Table) Get(key Value) Value {
 		return t.array[i]
 	}
 	if len(t.entries) > 0 {
-		if i := t.find(key, hashOf(key)); i >= 0 {
+		if i := t.findEntry(key, hashOf(key)); i >= 0 {
 			return t.entries[i].value
 		}
 	}
@@ -121,8 +121,8 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 	if i, ok := arrayIndex(key, len(table.array)); ok {
 		position = i + 1
 	} else if !key.IsNil() {
-		t.spendOnCompare(key)
-		i := table.find(key, hashOf(key))
+		t.spendStepsForCompare(key)
+		i := table.findEntry(key, hashOf(key))
 		// The array shrinks when a traversal removes its last element.
 		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {
 			t.Errorf("invalid key to 'next'")
@@ -176,7 +176,7 @@ func (s *State) Set(t *Table, key, v Value) {
 			return
 		}
 		hash := hashOf(key)
-		switch i := t.find(key, hash); {
+		switch i := t.findEntry(key, hash); {
 		case i >= 0:
 			t.entries[i].value = v
 		case v.IsNil():
@@ -192,7 +192,7 @@ func (s *State) Set(t *Table, key, v Value) {
 
 // setItem sets element i of a table that is being constructed. Preceding nils
 // stay in the array, so that #{1, nil, 3} is 3 as in LuaJIT.
-func (s *State) setItem(t *Table, i int, v Value) {
+func (s *State) setConstructorItem(t *Table, i int, v Value) {
 	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
 	}
@@ -200,13 +200,13 @@ func (s *State) setItem(t *Table, i int, v Value) {
 }
 
 // setItems is setItem for consecutive elements, starting with element first.
-func (s *State) setItems(t *Table, first int, values []Value) {
+func (s *State) setConstructorItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
 	}
 	s.SpendSteps(len(values))
 	for i, v := range values {
-		s.setItem(t, first+i, v)
+		s.setConstructorItem(t, first+i, v)
 	}
 }
 
@@ -222,7 +222,7 @@ func (t *Table) trimArray() {
 // removeKey removes a numeric key from t.entries, without leaving the key
 // behind for traversals, and returns its value.
 func (t *Table) removeKey(key Value) Value {
-	i := t.find(key, hashOf(key))
+	i := t.findEntry(key, hashOf(key))
 	if i < 0 {
 		return Value{}
 	}
@@ -241,7 +241,7 @@ func (s *State) moveToArray(t *Table) {
 		t.array = append(t.array, t.removeKey(key))
 	}
 	if cap(t.array) > capacity {
-		s.alloc(cap(t.array) * valueSize)
+		s.chargeAllocation(cap(t.array) * valueSize)
 	}
 }
 
@@ -271,7 +271,7 @@ func (s *State) growArray(t *Table) {
 }
 
 func (s *State) resizeArray(t *Table, capacity int) {
-	s.alloc(capacity * valueSize)
+	s.chargeAllocation(capacity * valueSize)
 	t.array = append(make([]Value, 0, capacity), t.array...)
 }
 
@@ -284,15 +284,15 @@ func (s *State) growEntries(t *Table, n int) {
 		}
 	}
 	capacity := max(2*used, used+n, 4)
-	s.alloc(entriesSize(capacity))
+	s.chargeAllocation(entriesSize(capacity))
 	t.rehash(capacity)
 }
 
 func (t *Table) rehash(capacity int) {
 	old := t.entries
-	t.entries, t.index, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
+	t.entries, t.hashIndex, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
 	if n := hashIndexLen(capacity); n > 0 {
-		t.index = make([]int32, n)
+		t.hashIndex = make([]int32, n)
 	}
 	for _, e := range old {
 		if !e.value.IsNil() {
@@ -307,12 +307,12 @@ func (t *Table) insert(e tableEntry) {
 	if e.key.isNumber() {
 		t.numericKeyCount++
 	}
-	if t.index != nil {
-		mask := uint32(len(t.index) - 1)
+	if t.hashIndex != nil {
+		mask := uint32(len(t.hashIndex) - 1)
 		slot := e.hash & mask
-		for t.index[slot] != 0 {
+		for t.hashIndex[slot] != 0 {
 			slot = (slot + 1) & mask
 		}
-		t.index[slot] = int32(len(t.entries))
+		t.hashIndex[slot] = int32(len(t.entries))
 	}
 }

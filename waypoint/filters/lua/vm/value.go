@@ -189,7 +189,7 @@ func (s *State) String(text string) Value {
 func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 
 func (s *State) shortString(text string) *luaString {
-	s.alloc(stringSize + len(shortLuaString{}.bytes))
+	s.chargeAllocation(stringSize + len(shortLuaString{}.bytes))
 	o := &shortLuaString{}
 	o.text, o.size = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
 	return &o.luaString
@@ -197,7 +197,7 @@ func (s *State) shortString(text string) *luaString {
 
 // allocBytes returns counted memory for a string of n bytes.
 func (s *State) allocBytes(n int) []byte {
-	s.alloc(stringSize + n)
+	s.chargeAllocation(stringSize + n)
 	s.SpendStepsForBytes(n)
 	return make([]byte, n)
 }
@@ -212,12 +212,12 @@ func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), l
 
 // A Native is a Lua function written in Go. It reads its arguments from t,
 // pushes its results and returns their number.
-type Native func(t *Thread) int
+type NativeFunc func(t *Thread) int
 
 // A function is a Lua closure or a Native.
 type function struct {
 	proto    *funcProto // nil for a Native
-	native   Native
+	native   NativeFunc
 	upvalues []*upvalueCell
 	env      *Table
 	gcMark   uint32
@@ -232,8 +232,8 @@ type upvalueCell struct {
 // Function returns f as a Lua function. If f is a Go closure that refers to Lua
 // values, the caller must pass those values as the keep arguments, so that
 // their memory stays counted.
-func (s *State) Function(f Native, keep ...Value) Value {
-	s.alloc(functionSize + nativeSize + len(keep)*(8+cellSize))
+func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
+	s.chargeAllocation(functionSize + nativeSize + len(keep)*(8+cellSize))
 	fn := &function{native: f, env: s.globals}
 	for _, v := range keep {
 		fn.upvalues = append(fn.upvalues, &upvalueCell{v: v})
@@ -253,6 +253,6 @@ type Userdata struct {
 // NewUserdata returns a userdata object that wraps data. size is the number of
 // bytes that data keeps alive.
 func (s *State) NewUserdata(data any, meta *Table, size int) *Userdata {
-	s.alloc(userdataSize + size)
+	s.chargeAllocation(userdataSize + size)
 	return &Userdata{Data: data, Meta: meta, Size: size}
 }

@@ -1,0 +1,81 @@
+// Package authztest tests Istio AuthorizationPolicy objects under go test. It
+// uses the same tables of test cases as the command "waypoint authz test".
+//
+//	func TestLBPoliciesDistributeByWeight(t *testing.T) {
+//		authztest.Run(t, "policies/", "cases.yaml")
+//	}
+//
+// Each case in a table specifies a client, its requests and the expected
+// decision:
+//
+//	defaults: {for: Service/shop/cart, host: cart}
+//	cases:
+//	- name: the front reads carts
+//	  from: cluster.local/ns/web/sa/front
+//	  to: [GET /cart/1, HEAD /cart/1]
+//	  expect: allow
+//	  by: shop/read
+//
+// The fields are documented in docs/guides/test-policies.md in this module.
+package authztest
+
+import (
+	"os"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
+)
+
+// Run evaluates each case in the file table against the policies in dir, which
+// may be a directory or a single file. Each case runs as a subtest with the
+// case's name. A case with an unexpected result fails and reports the request,
+// the difference and the closest reason. Run logs the rules that no case
+// covers; use go test -v to see them.
+//
+// Run stops the test immediately if the policies or the table are invalid, or
+// if the table has no cases. As usual in go test, paths are relative to the
+// directory of the test's package.
+func Run(t *testing.T, dir, casesFile string) {
+	t.Helper()
+	text, err := os.ReadFile(casesFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cases, err := policytest.Parse(casesFile, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set, err := manifest.Load([]string{dir}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(set.Policies) == 0 {
+		t.Fatalf("no AuthorizationPolicy found in %s", dir)
+	}
+	paths, err := manifest.ParsePathNormalization(set.PathNormalization())
+	if err != nil {
+		t.Fatal(err)
+	}
+	against := policytest.Environment{Set: set, PathOptions: paths}
+	result, err := against.Run(cases)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range result.Outcomes {
+		o := &result.Outcomes[i]
+		t.Run(o.Case.Name, func(t *testing.T) {
+			t.Helper()
+			if !o.Passed {
+				t.Errorf("\n%s", o)
+			}
+		})
+	}
+	c := result.Coverage
+	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
+		"combined with one of its \"to\" entries", c.HitCount, c.AlternativeCount, c.Percent())
+	for _, missed := range c.Missed {
+		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].FieldLocation(missed.FieldPath),
+			missed.Policy, missed.LocationInPolicy)
+	}
+}

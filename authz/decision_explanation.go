@@ -1,0 +1,277 @@
+package authz
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+)
+
+// An Explanation is a [Decision] together with the reasons why each policy did
+// or did not match. It quotes request attributes, including headers, so it is
+// as confidential as the request itself.
+type Explanation struct {
+	Decision Decision `json:"decision"`
+	// Policies lists the policies in evaluation order, including those after
+	// the deciding policy. Only [PolicySet.ExplainTop] omits policies.
+	Policies []PolicyExplanation `json:"policies"`
+	// Omitted is the number of policies that [PolicySet.ExplainTop] omitted.
+	Omitted int `json:"omitted,omitempty"`
+	// Nearest is the index in Policies of the policy that was closest to
+	// matching, that is, the one with the fewest failing clauses. It is -1 if a
+	// policy matched, if there are no policies, or if the closest policy was
+	// omitted.
+	Nearest int `json:"nearest"`
+	// Values lists the request attributes that the policies test, with the
+	// values that the policies see, in the order in which they are first
+	// tested.
+	Values []Value `json:"values"`
+}
+
+// A Value is a request attribute as policies see it. For example, "path"
+// excludes the query, and "header :authority" includes the port.
+type Value struct {
+	Attribute string `json:"attribute"`
+	// Value is the attribute's value, quoted if it is a string. It can also be
+	// "absent" or "unknown".
+	Value string `json:"value"`
+}
+
+// A PolicyExplanation describes whether one policy matched a request, and why.
+type PolicyExplanation struct {
+	Policy  string `json:"policy"`
+	Source  Source `json:"source,omitzero"`
+	Action  Action `json:"action"`
+	Matched bool   `json:"matched"`
+	// Reasons lists the clauses that prevented a match, all of which would have
+	// to change for the policy to match. If the policy matched, Reasons lists
+	// the clauses that made it match. A policy that matches every request has
+	// no reasons.
+	Reasons []Reason `json:"reasons,omitempty"`
+}
+
+// A Reason describes one clause by its attribute, the expected value and the
+// actual value. If AnyOf is set, the Reason instead describes several
+// alternatives.
+type Reason struct {
+	Attribute string `json:"attribute,omitempty"` // such as "header :method"
+	Wanted    string `json:"wanted,omitempty"`    // such as `"GET" or "HEAD"`
+	Got       string `json:"got,omitempty"`       // such as `"POST"`, or "absent"
+	// AnyOf, if non-nil, replaces Attribute, Wanted and Got. It lists
+	// alternatives: satisfying all reasons of any one alternative would have
+	// been sufficient.
+	AnyOf [][]Reason `json:"anyOf,omitempty"`
+}
+
+// String describes why the clause did not match.
+func (r Reason) String() string {
+	if r.Attribute == "any" {
+		// istiod generates this clause for a policy without rules.
+		return "the rule can never match"
+	}
+	if r.AnyOf == nil {
+		return r.Attribute + ": expected " + r.Wanted + ", got " + r.Got
+	}
+	var all []string
+	for _, alternative := range r.AnyOf {
+		var parts []string
+		for _, part := range alternative {
+			parts = append(parts, part.String())
+		}
+		all = append(all, strings.Join(parts, "; "))
+	}
+	return "one of (" + strings.Join(all, ") or (") + ")"
+}
+
+// unmatchableRulePenalty is the number of clauses that clausesToChange counts
+// for a rule that can never match. It exceeds the count for any rule that some
+// request can match.
+const unmatchableRulePenalty = 1 << 20
+
+// clausesToChange returns the smallest number of clauses in reasons whose
+// result would have to change for the policy to match.
+func clausesToChange(reasons []Reason) int {
+	n := 0
+	for _, r := range reasons {
+		if r.AnyOf == nil {
+			if n++; r.Attribute == "any" { // no request can match, so rank it last
+				n += unmatchableRulePenalty
+			}
+			continue
+		}
+		least := math.MaxInt32
+		for _, alternative := range r.AnyOf {
+			least = min(least, clausesToChange(alternative))
+		}
+		n += least
+	}
+	return n
+}
+
+// Explain returns the same decision as [PolicySet.Decide], together with its
+// reasons. It allocates, and it evaluates every policy.
+func (s *PolicySet) Explain(r *Request) Explanation { return s.ExplainTop(r, s.Len()) }
+
+// ExplainTop is like [PolicySet.Explain], but explains at most n policies. It
+// selects the deciding policy first, then the other matching policies, then the
+// policies that were closest to matching. It still evaluates every policy in
+// order to rank it, but retains only the selected explanations. Use it for sets
+// that are too large to read in full.
+func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
+	if s == nil {
+		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
+	}
+	firstMatchIndex := s.firstMatch(r)
+	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
+	if firstMatchIndex < len(s.policies) {
+		x.Decision = s.policies[firstMatchIndex].matchDecision
+	}
+	e := s.newEvaluation(r)
+	defer e.release()
+	top, nearest := e.selectTopPolicies(s.policies, firstMatchIndex, n)
+	for _, at := range top {
+		if at == nearest {
+			x.Nearest = len(x.Policies)
+		}
+		x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
+	}
+	x.Omitted = len(s.policies) - len(top)
+	x.Values = e.testedAttributeValues(s.policies, top)
+	return x
+}
+
+// selectTopPolicies returns the indexes of up to n policies to explain, in
+// ascending order. The argument first is the index of the first matching
+// policy, or len(policies) if none matches. The result nearest is the index of
+// the policy that was closest to matching, or -1 if a policy matched.
+func (e *requestEvaluation) selectTopPolicies(
+	policies []compiledPolicy, firstMatchIndex, n int,
+) (top []int, nearest int) {
+	type rankedPolicy struct{ at, distance int }
+	ranked := make([]rankedPolicy, len(policies))
+	for i := range policies {
+		ranked[i] = rankedPolicy{at: i}
+		switch p := &policies[i]; {
+		case i == firstMatchIndex:
+			ranked[i].distance = -1
+		case !e.matchPolicy(p):
+			ranked[i].distance = 1 +
+				clausesToChange(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
+		}
+	}
+	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
+	nearest = -1
+	if firstMatchIndex == len(policies) && len(ranked) > 0 {
+		nearest = ranked[0].at
+	}
+	for _, p := range ranked[:min(max(n, 0), len(ranked))] {
+		top = append(top, p.at)
+	}
+	slices.Sort(top)
+	return top, nearest
+}
+
+func (e *requestEvaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
+	x := PolicyExplanation{
+		Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p),
+	}
+	if whole := (And{p.permissions, p.principals}); x.Matched {
+		x.Reasons = e.reasonsForResult(whole, p.matchMode, true)
+	} else {
+		x.Reasons = e.mismatchReasons(whole, p.matchMode, true)
+	}
+	return x
+}
+
+// testedAttributeValues returns the value of each attribute that is tested by
+// the policies whose indexes are in selected. Each attribute is listed once.
+func (e *requestEvaluation) testedAttributeValues(policies []compiledPolicy, selected []int) []Value {
+	var all []Value
+	seen := map[string]bool{}
+	var walk func(Clause)
+	walk = func(c Clause) {
+		switch c := c.(type) {
+		case And:
+			for _, part := range c {
+				walk(part)
+			}
+		case Or:
+			for _, part := range c {
+				walk(part)
+			}
+		case *indexedOr:
+			walk(c.Or)
+		case *Not:
+			walk(c.Clause)
+		case Always:
+		default:
+			if r := e.describeLeafClause(c); !seen[r.Attribute] {
+				seen[r.Attribute] = true
+				all = append(all, Value{r.Attribute, r.Got})
+			}
+		}
+	}
+	for _, i := range selected {
+		walk(policies[i].permissions)
+		walk(policies[i].principals)
+	}
+	return all
+}
+
+// String formats the explanation as indented lines.
+func (x Explanation) String() string {
+	if len(x.Policies)+x.Omitted == 0 && x.Decision == (Decision{Allowed: true}) {
+		return "allowed: no policy is enforced\n"
+	}
+	var b strings.Builder
+	verdict := "denied"
+	if x.Decision.Allowed {
+		verdict = "allowed"
+	}
+	fmt.Fprintf(&b, "%s by %s set", verdict, x.Decision.Action)
+	if x.Decision.Policy != "" {
+		fmt.Fprintf(&b, ": policy %s matched", x.Decision.Policy)
+	} else {
+		b.WriteString(": no policy matched")
+	}
+	b.WriteByte('\n')
+	for i, p := range x.Policies {
+		name := p.Policy
+		if name == "" { // see CompileOrdered
+			name = "an unnamed DENY policy"
+		}
+		switch {
+		case p.Matched:
+			fmt.Fprintf(&b, "  %s matched\n", name)
+		case i == x.Nearest && len(x.Policies)+x.Omitted > 1:
+			fmt.Fprintf(&b, "  %s did not match (closest)\n", name)
+		default:
+			fmt.Fprintf(&b, "  %s did not match\n", name)
+		}
+		writeReasons(&b, p.Reasons, p.Matched, "    ")
+	}
+	if x.Omitted > 0 {
+		fmt.Fprintf(&b, "  and %d more\n", x.Omitted)
+	}
+	return b.String()
+}
+
+func writeReasons(b *strings.Builder, reasons []Reason, matched bool, indent string) {
+	for _, r := range reasons {
+		switch {
+		case r.AnyOf != nil:
+			fmt.Fprintf(b, "%sone of the following:\n", indent)
+			for _, alternative := range r.AnyOf {
+				fmt.Fprintf(b, "%s- ", indent)
+				var inner strings.Builder
+				writeReasons(&inner, alternative, matched, indent+"  ")
+				b.WriteString(strings.TrimPrefix(inner.String(), indent+"  "))
+			}
+		case matched:
+			fmt.Fprintf(b, "%s%s: %s matches %s\n", indent, r.Attribute, r.Got, r.Wanted)
+		default:
+			fmt.Fprintf(b, "%s%s\n", indent, r)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package istio
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// gatewayNameLabel is the label that identifies the pods of a Gateway of any
+// class.
+const gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
+
+// eastWestGatewayClass is the GatewayClass of gateways between clusters, which
+// ignore namespace-wide policies.
+const eastWestGatewayClass = "istio-east-west"
+
+// WhoEnforces returns the proxies that enforce p, and any likely
+// misconfigurations in how p is attached. It does not validate the policy
+// itself; [Compile] does that.
+//
+// WhoEnforces assumes istiod's default settings. With
+// ENABLE_LAYERED_WAYPOINT_AUTHORIZATION_POLICIES, a waypoint also enforces the
+// policies that select its pod, for connections to the waypoint itself and
+// without HTTP attributes.
+func (m *Mesh) WhoEnforces(p *Policy) Enforcement { return m.Enforcements()(p) }
+
+// Enforcements returns a function that is equivalent to [Mesh.WhoEnforces] but
+// faster for many policies. It indexes the mesh once, so that the cost of each
+// call depends only on the objects that the policy affects. The mesh must not
+// be modified while the function is in use. The function is not safe for
+// concurrent use.
+func (m *Mesh) Enforcements() func(*Policy) Enforcement {
+	x := m.buildIndex()
+	return func(p *Policy) Enforcement { return x.analyzePolicy(p) }
+}
+
+func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
+	e := &enforcementQuery{
+		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
+		seenEnforcers: map[EnforcedBy]bool{},
+	}
+	if e.rootNamespace == "" {
+		e.rootNamespace = "istio-system"
+	}
+	e.result.Policy = Object{
+		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
+	}
+	if len(targetRefs(p.Spec)) > 0 {
+		e.analyzeTargetRefsPolicy()
+	} else {
+		e.analyzeSelectorPolicy()
+	}
+	e.reportRuleValuePitfalls()
+	slices.SortStableFunc(e.result.Traps, func(a, b Pitfall) int {
+		return slices.Index(pitfallIDsBySeverity, a.ID) - slices.Index(pitfallIDsBySeverity, b.ID)
+	})
+	return e.result
+}
+
+// An enforcementQuery holds the state for determining which proxies enforce one
+// policy.
+type enforcementQuery struct {
+	mesh          *meshIndex
+	policy        *Policy
+	version       Version
+	rootNamespace string
+	result        Enforcement
+	seenEnforcers map[EnforcedBy]bool // the entries of result.By
+}
+
+func (e *enforcementQuery) action() securityv1beta1.AuthorizationPolicy_Action {
+	return e.policy.Spec.GetAction()
+}
+
+func (e *enforcementQuery) isAllow() bool {
+	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
+}
+
+// isDryRun reports whether the policy is annotated as a dry run.
+func (e *enforcementQuery) isDryRun() bool {
+	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // an invalid value means false
+	return dry
+}
+
+func (e *enforcementQuery) addEnforcer(enforcer Enforcer, name, guards Object, l7 bool) {
+	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
+	if !e.seenEnforcers[b] {
+		e.seenEnforcers[b] = true
+		e.result.By = append(e.result.By, b)
+	}
+}
+
+func (e *enforcementQuery) addUnknownObject(o Object) {
+	if !slices.Contains(e.result.Unknown, o) {
+		e.result.Unknown = append(e.result.Unknown, o)
+	}
+}
+
+func namespaceObject(name string) Object { return Object{Kind: "Namespace", Name: name} }
+
+func (g *Gateway) toObject() Object {
+	return Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name}
+}
+
+func (w *Workload) toObject() Object {
+	return Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
+}
+
+// IsWaypoint reports whether g is a waypoint, as opposed to an ingress or
+// egress gateway.
+func (g *Gateway) IsWaypoint() bool { return g.Class == "" || g.Class == WaypointClass }
+
+// Takes reports whether the waypoint g handles the given kind of traffic, which
+// is "service" or "workload".
+func (g *Gateway) Takes(traffic string) bool {
+	switch g.For {
+	case "", "service":
+		return traffic == "service"
+	case "all":
+		return true
+	}
+	return g.For == traffic
+}
+
+// identity returns the namespace and service account of the gateway's SPIFFE
+// identity.
+func (g *Gateway) identity() (namespace, account string) {
+	if g.ServiceAccount == "" {
+		return g.Namespace, g.Name
+	}
+	return g.Namespace, g.ServiceAccount
+}
+
+// principal returns the gateway's identity as it is written in a policy, using
+// the default trust domain cluster.local.
+func (g *Gateway) principal() string {
+	ns, sa := g.identity()
+	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
+}
+
+// matchesLabels reports whether labels contains every key and value in
+// selector.
+func matchesLabels(selector, labels map[string]string) bool {
+	for k, v := range selector {
+		if got, ok := labels[k]; !ok || got != v {
+			return false
+		}
+	}
+	return true
+}
+
+// portsByProtocol returns the service's port numbers, split into those that a
+// waypoint treats as HTTP and as TCP.
+func (s *Service) portsByProtocol() (http, tcp []uint16) {
+	for _, p := range s.Ports {
+		if p.HTTP {
+			http = append(http, p.Number)
+		} else {
+			tcp = append(tcp, p.Number)
+		}
+	}
+	return http, tcp
+}

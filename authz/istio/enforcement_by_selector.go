@@ -1,0 +1,292 @@
+package istio
+
+import (
+	"fmt"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+const (
+	customAction = securityv1beta1.AuthorizationPolicy_CUSTOM
+	auditAction  = securityv1beta1.AuthorizationPolicy_AUDIT
+)
+
+// checkSelector analyzes a policy without targetRefs. Such a policy applies to
+// the workloads that its selector matches or, without a selector, to its whole
+// namespace or the whole mesh.
+func (e *enforcementQuery) analyzeSelectorPolicy() {
+	if SelectsNobody(e.policy.Spec.GetSelector()) {
+		e.addPitfall(pitfallEmptySelector, "selector")
+	}
+	found := false
+	var ambient, outside []*Workload
+	covered := e.selectedWorkloads()
+	for _, w := range covered {
+		found = true
+		switch g := e.gatewayOf(w); {
+		case g != nil && g.IsWaypoint():
+			if e.policy.Spec.GetSelector() != nil {
+				e.addPitfall(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
+			}
+		case g != nil:
+			e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
+		case w.Gateway:
+			e.addEnforcer(ByGateway, w.toObject(), w.toObject(), true)
+		case w.Mode == HasSidecar:
+			e.addEnforcer(BySidecar, w.toObject(), w.toObject(), true)
+		case w.Mode == Ambient:
+			ambient = append(ambient, w)
+		case w.Mode == ModeUnknown:
+			e.addUnknownObject(namespaceObject(w.Namespace))
+		default:
+			outside = append(outside, w)
+		}
+	}
+	if len(e.policy.Spec.GetSelector().GetMatchLabels()) == 0 {
+		e.addGatewayEnforcers()
+	}
+	switch {
+	case found:
+	case e.mesh.Partial || len(e.mesh.Workloads) == 0:
+		where := e.policy.Namespace
+		if where == e.rootNamespace {
+			where = "" // the policy is mesh-wide
+		}
+		e.addUnknownObject(Object{Kind: "Workload", Namespace: where})
+	case e.policy.Spec.GetSelector() != nil:
+		e.addPitfall(pitfallSelectsNothing, "selector", e.policy.Namespace)
+	}
+	if len(outside) > 0 && e.policy.Spec.GetSelector() != nil {
+		e.addPitfall(pitfallNotInMesh, "selector", joinWorkloadNames(outside))
+	}
+	if len(ambient) > 0 {
+		e.analyzeZtunnelEnforcement(ambient)
+	}
+	e.reportWaypointsIgnoringPolicy(covered)
+}
+
+// checkGatewaysInScope records the ingress and egress gateways in the policy's
+// scope. Like any other pod, they enforce namespace-wide and mesh-wide
+// policies.
+func (e *enforcementQuery) addGatewayEnforcers() {
+	for i := range e.mesh.Gateways {
+		g := &e.mesh.Gateways[i]
+		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.isInScope(g.Namespace) {
+			continue
+		}
+		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
+		for j, r := range e.policy.Spec.GetRules() {
+			if fields := clientFieldPaths(r); e.isAllow() && len(fields) > 0 {
+				e.addPitfall(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
+					g.toObject(), g.Name)
+				break
+			}
+		}
+	}
+}
+
+// isInScope reports whether the policy can apply to workloads in namespace.
+func (e *enforcementQuery) isInScope(namespace string) bool {
+	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
+}
+
+// selectsWorkload reports whether the policy applies to w.
+func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
+	return e.isInScope(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
+}
+
+// gatewayOf returns the Gateway that the workload w belongs to, or nil if w is
+// not the pod of a Gateway.
+func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
+	name, ok := w.Labels[gatewayNameLabel]
+	if !ok {
+		return nil
+	}
+	return e.mesh.gateway(w.Namespace, name)
+}
+
+// checkZtunnel analyzes how ztunnel enforces the policy for the given ambient
+// workloads.
+func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
+	if e.action() == customAction || e.action() == auditAction {
+		e.addPitfall(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
+		return
+	}
+	if e.isDryRun() {
+		if e.version.withholdsZtunnelDryRuns() {
+			e.addPitfall(pitfallDryRunNotSent, "")
+			return
+		}
+		e.addPitfall(pitfallDryRunEnforced, "", e.version)
+	}
+	for _, w := range workloads {
+		e.addEnforcer(ByZtunnel, w.toObject(), w.toObject(), false)
+	}
+	for i, r := range e.policy.Spec.GetRules() {
+		path := fmt.Sprintf("rules[%d]", i)
+		effect := ruleEffectAtZtunnel(r, e.isAllow())
+		if len(effect.httpFields) > 0 {
+			id := pitfallL7AllowAtZtunnel
+			if !e.isAllow() {
+				id = pitfallL7DenyAtZtunnel
+				if effect.neverMatches {
+					id = pitfallL7DenyNeverMatches
+				}
+			}
+			e.addPitfall(id, path+"."+effect.httpFields[0], joinNames(effect.httpFields), joinWorkloadNames(workloads))
+		}
+		for _, f := range effect.droppedFields {
+			id := pitfallTrustDomainAtZtunnel
+			if effect.neverMatches {
+				id = pitfallTrustDomainNeverMatches
+			}
+			e.addPitfall(id, path+"."+f)
+		}
+	}
+}
+
+// checkWaypointsInScope reports the services that the policy appears to protect
+// but whose waypoint ignores it. The ztunnels of the workloads behind the
+// waypoint do enforce the policy, but they see the waypoint as the client.
+func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) {
+	var gateways []*Gateway
+	services := map[*Gateway][]Object{}
+	ambient := map[*Gateway][]*Workload{} // ambient workloads behind each waypoint
+	note := func(g *Gateway, o Object) {
+		if !slices.Contains(gateways, g) {
+			gateways = append(gateways, g)
+		}
+		services[g] = append(services[g], o)
+	}
+	covered := map[*Service][]*Workload{}
+	var guarded []*Service
+	for _, w := range workloads {
+		for _, s := range e.mesh.servicesByWorkload[w] {
+			if covered[s] == nil {
+				guarded = append(guarded, s)
+			}
+			covered[s] = append(covered[s], w)
+		}
+	}
+	slices.SortFunc(guarded, func(a, b *Service) int { return e.mesh.serviceOrder[a] - e.mesh.serviceOrder[b] })
+	if e.policy.Spec.GetSelector() == nil {
+		guarded = e.servicesInScope()
+	}
+	for _, s := range guarded {
+		g := e.mesh.waypointOf(s)
+		if g == nil {
+			continue
+		}
+		note(g, s.Object)
+		for _, w := range covered[s] {
+			if w.Mode == Ambient {
+				ambient[g] = append(ambient[g], w)
+			}
+		}
+	}
+	for _, w := range workloads {
+		if w.Waypoint == nil {
+			continue
+		}
+		if g := e.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() &&
+			g.Takes("workload") {
+			note(g, w.toObject())
+			if w.Mode == Ambient {
+				ambient[g] = append(ambient[g], w)
+			}
+		}
+	}
+	for _, g := range gateways {
+		id := pitfallSelectorBehindWaypoint
+		if e.policy.Spec.GetSelector() == nil {
+			id = pitfallWaypointIgnoresNamespacePolicy
+		}
+		e.addPitfall(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
+		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
+			(!e.isDryRun() || !e.version.withholdsZtunnelDryRuns()) {
+			e.checkWaypointAsClient(g, ambient[g])
+		}
+	}
+}
+
+// checkWaypointAsClient reports the pitfalls that arise if the policy's rules
+// test the client, because the ztunnels of workloads see the waypoint g as the
+// client.
+func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Workload) {
+	if e.isAllow() {
+		if !e.allWorkloadsAllowGateway(g, workloads) {
+			e.addPitfall(pitfallWaypointDenied, "rules", g.toObject(), g.principal())
+		}
+		return
+	}
+	for i, r := range e.policy.Spec.GetRules() {
+		by := clientFieldPaths(r)
+		if len(by) == 0 || ruleEffectAtZtunnel(r, false).neverMatches {
+			continue
+		}
+		field := fmt.Sprintf("rules[%d].%s", i, by[0])
+		if mayMatchGateway(r, e.policy.Namespace, g, false) {
+			e.addPitfall(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
+		} else {
+			e.addPitfall(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
+		}
+	}
+}
+
+// allowsGateway reports whether a rule of the policy may allow g as a client.
+func (e *enforcementQuery) allowsGateway(g *Gateway) bool {
+	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return !ruleEffectAtZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
+	})
+}
+
+// allWorkloadsAllowGateway reports whether g is allowed as a client of every
+// one of workloads, either by this policy or by another ALLOW policy.
+func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
+	if e.allowsGateway(g) {
+		return true
+	}
+	for _, w := range workloads {
+		if !e.workloadAllowsGateway(g, w) {
+			return false
+		}
+	}
+	return true
+}
+
+// workloadAllowsGateway reports whether some ALLOW policy for the workload w
+// allows g as a client.
+func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
+	admits := func(p *Policy) bool { return e.withPolicy(p).isEnforcedAllowFor(w) && e.withPolicy(p).allowsGateway(g) }
+	selecting, plain := e.candidatePoliciesForWorkload(w)
+	if slices.ContainsFunc(selecting, admits) {
+		return true
+	}
+	for i, list := range plain {
+		// A policy without selector labels applies to all workloads in the
+		// namespace, except that an empty selector matches no ambient workload.
+		// The cache key therefore includes the mode.
+		key := gatewayAllowedKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
+		found, known := e.mesh.gatewayAllowedCache[key]
+		if !known {
+			found = slices.ContainsFunc(list, admits)
+			e.mesh.gatewayAllowedCache[key] = found
+		}
+		if found {
+			return true
+		}
+	}
+	return false
+}
+
+// withPolicy returns a new query for policy p on the same mesh.
+func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
+	return &enforcementQuery{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
+}
+
+// isEnforcedAllowFor reports whether the policy, which must not have
+// targetRefs, is an ALLOW policy that the ztunnel or sidecar of w enforces.
+func (e *enforcementQuery) isEnforcedAllowFor(w *Workload) bool {
+	return e.isAllow() && !e.isDryRun() && e.selectsWorkload(w)
+}

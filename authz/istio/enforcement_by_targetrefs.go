@@ -1,0 +1,265 @@
+package istio
+
+import (
+	"fmt"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+)
+
+// checkTargetRefs analyzes a policy that has targetRefs. Waypoints and other
+// gateways enforce such policies, but ztunnels and sidecars do not.
+func (e *enforcementQuery) analyzeTargetRefsPolicy() {
+	if e.policy.Spec.GetSelector() != nil {
+		e.addPitfall(pitfallSelectorAndTargetRefs, "selector")
+	}
+	for i, ref := range targetRefs(e.policy.Spec) {
+		path := fmt.Sprintf("targetRefs[%d]", i)
+		switch {
+		case !isSupportedTarget(ref):
+			e.addPitfall(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
+		case ref.GetNamespace() != "" && ref.GetNamespace() != e.policy.Namespace:
+			e.addPitfall(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
+		case ref.GetKind() == "GatewayClass":
+			e.checkGatewayClassRef(ref, path)
+		case ref.GetKind() == "Gateway":
+			e.checkGatewayRef(ref, path)
+		default:
+			e.checkServiceRef(ref, path)
+		}
+	}
+	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomByProvider() && len(e.result.By) > 0 {
+		e.addPitfall(pitfallDryRunCustomAction, "")
+	}
+}
+
+// checkGatewayClassRef analyzes ref, a reference to a GatewayClass. In the root
+// namespace, such a reference applies the policy to all waypoints.
+func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	switch {
+	case !e.version.hasNamespacedGatewayRefs():
+		e.addPitfall(pitfallGatewayClassUnsupported, path+".kind", e.version)
+		return
+	case ref.GetName() != WaypointClass:
+		e.addPitfall(pitfallWrongGatewayClass, path+".name", ref.GetName())
+		return
+	case e.policy.Namespace != e.rootNamespace:
+		e.addPitfall(pitfallGatewayClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
+		return
+	}
+	found := false
+	for i := range e.mesh.Gateways {
+		if g := &e.mesh.Gateways[i]; g.IsWaypoint() {
+			e.analyzeWaypointWidePolicy(g)
+			found = true
+		}
+	}
+	if !found && e.mesh.Partial {
+		e.addUnknownObject(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
+	}
+}
+
+func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	want := Object{Group: gatewayGroup, Kind: "Gateway", Namespace: e.policy.Namespace, Name: ref.GetName()}
+	g := e.mesh.gateway(want.Namespace, want.Name)
+	if g == nil {
+		if other := e.mesh.gatewaysByName[want.Name]; other != nil {
+			e.addPitfall(pitfallGatewayInOtherNamespace, path+".name", want, other.toObject(), other.Namespace)
+			return
+		}
+		e.reportMissingTarget(want, path, pitfallGatewayMissing)
+		return
+	}
+	if !g.IsWaypoint() {
+		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
+		return
+	}
+	e.analyzeWaypointWidePolicy(g)
+}
+
+// reportMissingTarget records that the target o was not found. It is reported
+// as unknown if the mesh is partial, and as a pitfall of the given kind
+// otherwise.
+func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfallKind) {
+	if e.mesh.Partial {
+		e.addUnknownObject(o)
+		return
+	}
+	e.addPitfall(kind, path+".name", o)
+}
+
+// checkWaypoint analyzes a policy that applies to all traffic through the
+// waypoint g.
+func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
+	if g.For == "none" {
+		e.addPitfall(pitfallWaypointHandlesNoTraffic, "", g.toObject())
+		return
+	}
+	e.addEnforcer(ByWaypoint, g.toObject(), g.toObject(), true)
+	// A waypoint may have thousands of services, and a few examples are
+	// sufficient.
+	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return len(httpOnlyFieldPaths(r)) > 0
+	}) {
+		for i, s := range e.mesh.tcpServicesByWaypoint[g] {
+			if i == maxListedNames {
+				break
+			}
+			e.reportHTTPRulesOnTCPPorts(s)
+		}
+	}
+	for _, s := range e.bypassableServices(g) {
+		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
+	}
+	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
+		e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
+	if !used && !e.mesh.Partial {
+		e.addPitfall(pitfallWaypointUnused, "", g.toObject(), g.Name)
+	}
+}
+
+func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	want := Object{
+		Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace,
+		Name: ref.GetName(),
+	}
+	for _, s := range e.mesh.servicesByNamespace[want.Namespace] {
+		if s.Kind == want.Kind && s.Name == want.Name {
+			e.checkServiceWaypoint(s, path)
+			return
+		}
+	}
+	if elsewhere := e.mesh.servicesByName[want.Kind+"/"+want.Name]; elsewhere != nil {
+		e.addPitfall(pitfallServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
+		return
+	}
+	e.reportMissingTarget(want, path, pitfallServiceMissing)
+}
+
+// checkServiceWaypoint analyzes a policy that targets the service s. It records
+// the service's waypoint as an enforcer, or the reason why no waypoint enforces
+// the policy.
+func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
+	if s.WaypointUnknown {
+		e.addUnknownObject(namespaceObject(s.Namespace))
+		return
+	}
+	if s.Waypoint == nil {
+		if slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
+			e.addPitfall(pitfallSidecarsWithoutWaypoint, path, s.Object)
+		} else {
+			e.addPitfall(pitfallNoWaypoint, path, s.Object)
+		}
+		return
+	}
+	g := e.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
+	switch {
+	case g == nil && e.mesh.Partial:
+		e.addUnknownObject(Object{
+			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
+		})
+		return
+	case g == nil:
+		e.addPitfall(pitfallWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
+		return
+	case !g.IsWaypoint():
+		e.addPitfall(pitfallNotAWaypoint, path, s.Object, g.toObject(), g.Class)
+		return
+	case !g.Takes("service"):
+		e.addPitfall(pitfallWaypointNotForServices, path, s.Object, g.toObject(), g.For)
+		return
+	}
+	http, _ := s.portsByProtocol()
+	e.addEnforcer(ByWaypoint, g.toObject(), s.Object, len(http) > 0)
+	e.reportHTTPRulesOnTCPPorts(s)
+	if s.Headless {
+		e.addPitfall(pitfallHeadlessService, path, s.Object)
+	}
+	e.checkWaypointBypass(s, g)
+}
+
+// checkTCPPorts reports the rules that use HTTP attributes and apply to
+// non-HTTP ports of s, where a waypoint cannot evaluate those attributes.
+func (e *enforcementQuery) reportHTTPRulesOnTCPPorts(s *Service) {
+	_, tcp := s.portsByProtocol()
+	if len(tcp) == 0 {
+		return
+	}
+	for i, r := range e.policy.Spec.GetRules() {
+		fields := httpOnlyFieldPaths(r)
+		if len(fields) == 0 || !mayMatchPorts(r, tcp) {
+			continue
+		}
+		id := pitfallL7DenyOnTCP
+		if e.isAllow() {
+			id = pitfallL7AllowOnTCP
+		}
+		e.addPitfall(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
+	}
+}
+
+// checkWaypointBypass reports a pitfall if clients can reach the workloads of s
+// without passing through its waypoint g.
+func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
+	if e.allowsWaypointBypass(s) {
+		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
+	}
+}
+
+// allowsWaypointBypass reports whether s has workloads in the mesh that any
+// client may connect to directly. It returns false if the mesh's policies are
+// not known.
+func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
+	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
+		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)
+	})
+}
+
+// bypassableServices returns up to maxListedNames services behind the waypoint
+// g whose workloads any client may connect to directly. The result is cached.
+func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
+	some, known := e.mesh.bypassableServicesCache[g]
+	if known {
+		return some
+	}
+	for _, s := range e.mesh.servicesByWaypoint[g] {
+		if e.allowsWaypointBypass(s) {
+			if some = append(some, s); len(some) == maxListedNames {
+				break
+			}
+		}
+	}
+	e.mesh.bypassableServicesCache[g] = some
+	return some
+}
+
+// restrictsClients reports whether ALLOW policies restrict which clients may
+// connect to the workload w. The result is cached.
+func (e *enforcementQuery) restrictsClients(w *Workload) bool {
+	closed, known := e.mesh.restrictsClientsCache[w]
+	if known {
+		return closed
+	}
+	selecting, plain := e.candidatePoliciesForWorkload(w)
+	guarded, open := false, false
+	for _, list := range append(plain, selecting) {
+		for _, other := range list {
+			p := e.withPolicy(other)
+			if open || !p.isEnforcedAllowFor(w) {
+				continue
+			}
+			guarded = true
+			// A rule that allows any client.
+			open = slices.ContainsFunc(other.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+				// A sidecar also evaluates HTTP rules.
+				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
+					return true
+				}
+				return len(clientFieldPaths(r)) == 0 && !ruleEffectAtZtunnel(r, true).neverMatches
+			})
+		}
+	}
+	e.mesh.restrictsClientsCache[w] = guarded && !open
+	return guarded && !open
+}

@@ -1,0 +1,193 @@
+package istio
+
+import (
+	"fmt"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/rbac"
+)
+
+// These are the stat prefixes that istiod sets on RBAC filters. Dry-run results
+// are written to dynamic metadata under the dry-run prefixes, where access logs
+// and traces read them.
+const (
+	dryRunAllowPrefix = "istio_dry_run_allow_"
+	dryRunDenyPrefix  = "istio_dry_run_deny_"
+	tcpStatPrefix     = "tcp."
+)
+
+// shadowStatPrefix returns the shadow_rules_stat_prefix for p. If there are no
+// shadow rules, istiod sends the ALLOW prefix regardless of the action.
+func (p Pair) shadowStatPrefix() string {
+	switch p.Shadow.GetAction().String() {
+	case "DENY":
+		return dryRunDenyPrefix
+	case "LOG":
+		return ""
+	}
+	return dryRunAllowPrefix
+}
+
+// shadowStatPrefix returns the prefix of the metadata keys under which the RBAC
+// filter passes its result to ext_authz. It is empty if the provider is
+// unusable.
+func (c *Custom) shadowStatPrefix() string {
+	if c.Bad != "" {
+		return ""
+	}
+	return customStatPrefix
+}
+
+// An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
+// filter that follows it.
+type rbacFilter struct {
+	ruleSets         Pair
+	shadowStatPrefix string
+	provider         string
+	extAuthz         proto.Message // nil if no provider is called
+}
+
+// nonCustomFilters returns the filters for the AUDIT, DENY and ALLOW actions,
+// in evaluation order.
+func (r *Rules) nonCustomFilters() (out []rbacFilter) {
+	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
+		if p.Enforced != nil || p.Shadow != nil {
+			out = append(out, rbacFilter{ruleSets: p, shadowStatPrefix: p.shadowStatPrefix()})
+		}
+	}
+	return out
+}
+
+// customFilters returns the filters for the CUSTOM action, in evaluation order.
+func (r *Rules) customFilters() (out []rbacFilter) {
+	for i := range r.Custom {
+		c := &r.Custom[i]
+		f := rbacFilter{ruleSets: c.Pair, shadowStatPrefix: c.shadowStatPrefix()}
+		switch {
+		case c.Bad != "":
+		case r.tcp:
+			f.provider, f.extAuthz = c.Provider, c.Network
+		default:
+			f.provider, f.extAuthz = c.Provider, c.HTTP
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
+	return &httprbacv3.RBAC{
+		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
+	}
+}
+
+func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
+	return &networkrbacv3.RBAC{
+		Rules: f.ruleSets.Enforced, ShadowRules: f.ruleSets.Shadow, ShadowRulesStatPrefix: f.shadowStatPrefix,
+		StatPrefix: tcpStatPrefix,
+	}
+}
+
+// HTTP returns the configurations of the HTTP RBAC filters, in evaluation
+// order. It omits the ext_authz filters that call the providers of CUSTOM
+// policies; use [Rules.HTTPFilters] to include them.
+func (r *Rules) HTTP() []*httprbacv3.RBAC {
+	var out []*httprbacv3.RBAC
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+		out = append(out, f.httpConfig())
+	}
+	return out
+}
+
+// Network is like [Rules.HTTP], but returns network RBAC filters. The rules
+// must have been compiled for a Target with TCP set.
+func (r *Rules) Network() []*networkrbacv3.RBAC {
+	var out []*networkrbacv3.RBAC
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+		out = append(out, f.networkConfig())
+	}
+	return out
+}
+
+// HTTPFilters returns the filters of an HTTP filter chain, in istiod's order.
+// The RBAC and ext_authz filters of each CUSTOM provider are first. The filters
+// passed as the argument between follow, at the position where istiod puts JWT
+// authentication. The RBAC filters for AUDIT, DENY and ALLOW are last.
+func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
+	var out []*hcmv3.HttpFilter
+	add := func(filters []rbacFilter) {
+		for i := range filters {
+			out = append(out, httpFilter(httpRBACFilter, filters[i].httpConfig()))
+			if m := filters[i].extAuthz; m != nil {
+				out = append(out, httpFilter(httpExtAuthzFilter, m))
+			}
+		}
+	}
+	add(r.customFilters())
+	out = append(out, authnFilters...)
+	add(r.nonCustomFilters())
+	return out
+}
+
+// NetworkFilters returns the filters of a TCP filter chain, in istiod's order.
+// The rules must have been compiled for a Target with TCP set.
+func (r *Rules) NetworkFilters() []*listenerv3.Filter {
+	var out []*listenerv3.Filter
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+		out = append(out, networkFilter(tcpRBACFilter, f.networkConfig()))
+		if f.extAuthz != nil {
+			out = append(out, networkFilter(networkExtAuthzFilter, f.extAuthz))
+		}
+	}
+	return out
+}
+
+func httpFilter(name string, m proto.Message) *hcmv3.HttpFilter {
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: toAny(m)}}
+}
+
+func networkFilter(name string, m proto.Message) *listenerv3.Filter {
+	return &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: toAny(m)}}
+}
+
+// toAny marshals m deterministically into an Any, and panics on failure.
+// Marshaling cannot fail for the output of Compile, because the strings of
+// policies are read from YAML or protobuf and are valid UTF-8. An invalid
+// string is a bug in the caller.
+func toAny(m proto.Message) *anypb.Any {
+	a := &anypb.Any{}
+	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {
+		panic(fmt.Sprintf("authz/istio: %v", err))
+	}
+	return a
+}
+
+// Chain compiles the rules into an [authz.Chain] with one stage for each RBAC
+// filter. A stage for action CUSTOM names the provider that must be called for
+// the requests that match its Shadow set.
+func (r *Rules) Chain() (authz.Chain, error) {
+	var chain authz.Chain
+	for _, f := range append(r.customFilters(), r.nonCustomFilters()...) {
+		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
+		if r.tcp {
+			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }
+		}
+		compiled, err := compile()
+		if err != nil {
+			return nil, err
+		}
+		if !r.version.ignoresHostCase() { // match this release's Envoy waypoints
+			compiled.Shadow.KeepHostCase()
+			compiled.Enforced.KeepHostCase()
+		}
+		chain = append(chain, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.provider})
+	}
+	return chain, nil
+}

@@ -1,0 +1,247 @@
+package istio
+
+import (
+	"errors"
+	"fmt"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// A ruleTranslator translates one rule of an AuthorizationPolicy into one Envoy
+// RBAC policy. The result has the same structure as istiod's:
+//
+//	permissions  one per "to"    and_rules[ or_rules[values], not_rule{or_rules[notValues]}, ... ]
+//	principals   one per "from"  and_ids[ or_ids[values], not_id{or_ids[notValues]}, ... ]
+//
+// Conditions ("when") are appended to every permission or to every principal,
+// depending on their attribute.
+type ruleTranslator struct {
+	target          *Target
+	policyNamespace string
+	isAllow         bool
+	dropReasons     []string // one for each part that istiod drops
+	overmatchNotes  []string // values that match more than intended
+}
+
+// A ruleField is one attribute of a rule, with the values that it must and must
+// not have. M is the type of the generated matchers, a permission or a
+// principal.
+type ruleField[M any] struct {
+	fieldPath         string // field path in the rule, for errors
+	values, notValues []string
+	httpOnly          bool
+	buildValueMatcher func(value string) (M, error)
+	// buildListMatcher, if set, is used instead of buildValueMatcher. It
+	// returns a single matcher for a list of values.
+	buildListMatcher func(values []string) (M, error)
+	// buildFieldMatchers, if set, is used instead of buildValueMatcher and
+	// buildListMatcher. It returns the final matchers for both values and
+	// notValues.
+	buildFieldMatchers func(f *ruleField[M]) ([]M, error)
+}
+
+// An unsupportedFieldError reports a field that the selected istiod version
+// does not support. It fails the translation, unlike the errors on which istiod
+// drops a value or a rule.
+type unsupportedFieldError struct{ error }
+
+func unsupportedFieldErrorf(format string, args ...any) error {
+	return unsupportedFieldError{fmt.Errorf(format, args...)}
+}
+
+// errRuleDropped indicates that istiod drops the whole rule. The reason has
+// already been recorded in ruleTranslator.dropReasons.
+var errRuleDropped = errors.New("rule left out")
+
+// translateRule translates r into an RBAC policy. It returns nil and no error
+// if istiod drops the rule.
+func (t *ruleTranslator) translateRule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
+	p, err := t.buildPolicy(r)
+	if errors.Is(err, errRuleDropped) {
+		return nil, nil
+	}
+	return p, err
+}
+
+func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
+	if r == nil {
+		return nil, t.dropRule("the rule is null")
+	}
+	permissions, principals, err := t.splitConditions(r.GetWhen())
+	if err != nil {
+		return nil, err
+	}
+	out := &rbacv3.Policy{}
+	tos := r.GetTo()
+	if len(tos) == 0 {
+		tos = []*securityv1beta1.Rule_To{nil}
+	}
+	for i, to := range tos {
+		parts, err := fieldMatchers(t, append(t.operationFields(fmt.Sprintf("to[%d].operation", i), to.GetOperation()),
+			permissions...), orPermissions, notPermission)
+		if err != nil {
+			return nil, err
+		}
+		if len(parts) == 0 {
+			parts = []*rbacv3.Permission{anyPermission()}
+		}
+		out.Permissions = append(out.Permissions, &rbacv3.Permission{
+			Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: parts}},
+		})
+	}
+	froms := r.GetFrom()
+	if len(froms) == 0 {
+		froms = []*securityv1beta1.Rule_From{nil}
+	}
+	for i, from := range froms {
+		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()),
+			principals...), orPrincipals, notPrincipal)
+		if err != nil {
+			return nil, err
+		}
+		if len(parts) == 0 {
+			parts = []*rbacv3.Principal{anyPrincipal()}
+		}
+		out.Principals = append(out.Principals, &rbacv3.Principal{
+			Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: parts}},
+		})
+	}
+	return out, nil
+}
+
+// splitConditions translates the conditions of a rule and splits them into
+// permission fields, which test the operation, and principal fields, which test
+// the client.
+func (t *ruleTranslator) splitConditions(
+	when []*securityv1beta1.Condition,
+) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
+	var permissions []ruleField[*rbacv3.Permission]
+	var principals []ruleField[*rbacv3.Principal]
+	for i, c := range when {
+		path := fmt.Sprintf("when[%d]", i)
+		if f, ok := translatePermissionCondition(path, c); ok {
+			permissions = append(permissions, f)
+		} else if f, ok := t.translatePrincipalCondition(path, c); ok {
+			principals = append(principals, f)
+		} else {
+			return nil, nil, t.dropRule(fmt.Sprintf("%s.key: unknown attribute %q", path, c.GetKey()))
+		}
+	}
+	return permissions, principals, nil
+}
+
+func (t *ruleTranslator) dropRule(reason string) error {
+	t.dropReasons = append(t.dropReasons, reason+": the rule is ignored")
+	return errRuleDropped
+}
+
+// fieldMatchers translates fields into a list of matchers that must all match.
+// In a DENY, AUDIT or CUSTOM rule, a value that cannot be translated is
+// dropped, which makes the policy stricter. In an ALLOW rule, dropping the
+// value could make the policy more permissive, so the whole rule is dropped. On
+// a TCP port, all HTTP attributes are treated this way.
+func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M) M, not func(M) M) ([]M, error) {
+	var out []M
+	for i := range fields {
+		f := &fields[i]
+		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
+			if t.isAllow {
+				t.dropReasons = append(t.dropReasons,
+					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
+				return nil, errRuleDropped
+			}
+			t.dropReasons = append(t.dropReasons,
+				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
+			continue
+		}
+		if f.buildFieldMatchers != nil {
+			parts, err := f.buildFieldMatchers(f)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, parts...)
+			continue
+		}
+		values, err := f.valuesMatcher(t, f.values, or)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, values...)
+		values, err = f.valuesMatcher(t, f.notValues, or)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range values {
+			out = append(out, not(m))
+		}
+	}
+	return out, nil
+}
+
+// valuesMatcher returns one matcher that matches any of values, which are the
+// values or the notValues of f. The result is empty if no value remains after
+// dropping invalid ones.
+func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
+	if len(values) == 0 {
+		return nil, nil
+	}
+	if f.buildListMatcher != nil {
+		m, err := f.buildListMatcher(values)
+		if err != nil {
+			return nil, t.dropValue(f.fieldPath, err)
+		}
+		return []M{m}, nil
+	}
+	var list []M
+	for _, v := range values {
+		m, err := f.buildValueMatcher(v)
+		if err == nil {
+			list = append(list, m)
+		} else if err := t.dropValue(f.fieldPath, err); err != nil {
+			return nil, err
+		}
+	}
+	if len(list) == 0 {
+		return nil, nil
+	}
+	return []M{or(list)}, nil
+}
+
+// dropValue records that istiod drops the value at path because of err. It
+// returns nil if the translation of the rule can continue without the value,
+// and otherwise the error that ends it.
+func (t *ruleTranslator) dropValue(path string, err error) error {
+	if errors.As(err, new(unsupportedFieldError)) {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	if t.isAllow {
+		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
+	}
+	t.dropReasons = append(t.dropReasons, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
+	return nil
+}
+
+func anyPermission() *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
+}
+
+func anyPrincipal() *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
+}
+
+func orPermissions(l []*rbacv3.Permission) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: l}}}
+}
+
+func notPermission(p *rbacv3.Permission) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: p}}
+}
+
+func orPrincipals(l []*rbacv3.Principal) *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: l}}}
+}
+
+func notPrincipal(p *rbacv3.Principal) *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: p}}
+}

@@ -1,0 +1,298 @@
+package istio
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+)
+
+// The behavior of a rule at ztunnel follows from two pieces of code. istiod
+// converts the rule into clauses: one for its "to" entries, one for its "from"
+// entries, and one for each condition. Each clause is a list of alternatives
+// from which the HTTP attributes have been removed. ztunnel requires one
+// alternative of every clause to match, and an alternative that has become
+// empty matches nothing.
+
+// A ztunnelRuleEffect describes how a rule changes when istiod converts it for
+// ztunnel.
+type ztunnelRuleEffect struct {
+	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
+	// that has any.
+	httpFields []string
+	// droppedFields lists the fields that istiod drops without a warning.
+	droppedFields []string
+	// neverMatches reports whether the remainder of the rule matches no
+	// connection.
+	neverMatches bool
+}
+
+func ruleEffectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleEffect {
+	var e ztunnelRuleEffect
+	tos, froms := 0, 0
+	for i, to := range r.GetTo() {
+		o := to.GetOperation()
+		e.httpFields = append(e.httpFields,
+			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(o))...)
+		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
+			tos++
+		}
+	}
+	for i, from := range r.GetFrom() {
+		s := from.GetSource()
+		path := fmt.Sprintf("from[%d].source.", i)
+		e.httpFields = append(e.httpFields, nonEmptyFields(path,
+			append(jwtSourceFields(s), policyListField{"remoteIpBlocks", s.GetRemoteIpBlocks()},
+				policyListField{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []policyListField{
+			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
+		})...)
+		if len(nonEmptyFields("", l4SourceFields(s))) > 0 {
+			froms++
+		}
+	}
+	e.neverMatches = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
+	for i, w := range r.GetWhen() {
+		switch w.GetKey() {
+		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
+		default:
+			e.httpFields = append(e.httpFields, fmt.Sprintf("when[%d]", i))
+			e.neverMatches = true
+		}
+	}
+	e.neverMatches = e.neverMatches || allow && len(e.httpFields) > 0
+	return e
+}
+
+// A policyListField is the name and the values of a list field of a policy.
+type policyListField struct {
+	name   string
+	values []string
+}
+
+// nonEmptyFields returns the names of the lists that have values, each prefixed
+// with path.
+func nonEmptyFields(path string, lists []policyListField) (out []string) {
+	for _, l := range lists {
+		if len(l.values) > 0 {
+			out = append(out, path+l.name)
+		}
+	}
+	return out
+}
+
+// httpOperationFields returns the fields of o that require HTTP.
+func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
+	return []policyListField{
+		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
+		{"notMethods", o.GetNotMethods()},
+		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
+	}
+}
+
+// jwtSourceFields returns the fields of s that match a JWT and therefore
+// require HTTP.
+func jwtSourceFields(s *securityv1beta1.Source) []policyListField {
+	return []policyListField{
+		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
+	}
+}
+
+// l4SourceFields returns the fields of s that ztunnel evaluates, which are
+// those that identify the client of a connection.
+func l4SourceFields(s *securityv1beta1.Source) []policyListField {
+	return []policyListField{
+		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
+		{"notNamespaces", s.GetNotNamespaces()},
+		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()},
+		{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()},
+	}
+}
+
+// httpFields returns the paths of the fields of r that a waypoint can evaluate
+// only for HTTP traffic.
+func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
+	for i, to := range r.GetTo() {
+		out = append(out,
+			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(to.GetOperation()))...)
+	}
+	for i, from := range r.GetFrom() {
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), jwtSourceFields(from.GetSource()))...)
+	}
+	for i, w := range r.GetWhen() {
+		if strings.HasPrefix(w.GetKey(), "request.") {
+			out = append(out, fmt.Sprintf("when[%d]", i))
+		}
+	}
+	return out
+}
+
+// clientFields returns the paths of the fields of r that identify the client of
+// a connection.
+func clientFieldPaths(r *securityv1beta1.Rule) (out []string) {
+	for i, from := range r.GetFrom() {
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)
+	}
+	for i, w := range r.GetWhen() {
+		if slices.Contains([]string{"source.ip", "source.namespace", "source.principal"}, w.GetKey()) {
+			out = append(out, fmt.Sprintf("when[%d]", i))
+		}
+	}
+	return out
+}
+
+// ipFields returns the paths of the fields of r that test the source IP address
+// of the connection.
+func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
+	for i, from := range r.GetFrom() {
+		s := from.GetSource()
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i),
+			[]policyListField{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+	}
+	for i, w := range r.GetWhen() {
+		if w.GetKey() == "source.ip" {
+			out = append(out, fmt.Sprintf("when[%d]", i))
+		}
+	}
+	return out
+}
+
+// mayMatchPorts reports whether r may match traffic to at least one of ports.
+func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
+	if len(r.GetTo()) == 0 {
+		return true
+	}
+	return slices.ContainsFunc(ports, func(port uint16) bool {
+		p := fmt.Sprint(port)
+		return slices.ContainsFunc(r.GetTo(), func(to *securityv1beta1.Rule_To) bool {
+			o := to.GetOperation()
+			return (len(o.GetPorts()) == 0 || slices.Contains(o.GetPorts(), p)) && !slices.Contains(o.GetNotPorts(), p)
+		})
+	})
+}
+
+// mayMatchGateway reports whether ztunnel may match r, a rule of a policy in
+// namespace, when the gateway g is the client. The gateway's addresses are
+// unknown, so address fields are assumed to match in an ALLOW rule and not to
+// match in a DENY rule.
+func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
+	ns, sa := g.identity()
+	client := ztunnelClient{ns, sa, namespace, allow}
+	for _, w := range r.GetWhen() {
+		s := &securityv1beta1.Source{}
+		switch w.GetKey() {
+		case "source.namespace":
+			s.Namespaces, s.NotNamespaces = w.GetValues(), w.GetNotValues()
+		case "source.principal":
+			s.Principals, s.NotPrincipals = w.GetValues(), w.GetNotValues()
+		case "source.ip":
+			s.IpBlocks, s.NotIpBlocks = w.GetValues(), w.GetNotValues()
+		default:
+			continue
+		}
+		if !client.matchesSource(s) {
+			return false
+		}
+	}
+	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
+		return len(nonEmptyFields("", l4SourceFields(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
+	})
+}
+
+// A ztunnelClient is the client of a connection as ztunnel sees it.
+type ztunnelClient struct {
+	namespace, serviceAccount string
+	policyNamespace           string // default namespace for serviceAccounts
+	assumeAddressMatches      bool
+}
+
+func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
+	address := func(string) bool { return c.assumeAddressMatches }
+	inNamespace := func(v string) bool { return matchesWildcard(v, c.namespace) }
+	for _, f := range []struct {
+		values, not []string
+		match       func(string) bool
+	}{
+		{s.GetPrincipals(), s.GetNotPrincipals(), c.matchesPrincipal},
+		{s.GetNamespaces(), s.GetNotNamespaces(), inNamespace},
+		{s.GetServiceAccounts(), s.GetNotServiceAccounts(), c.matchesServiceAccount},
+		{s.GetIpBlocks(), nil, address},
+	} {
+		if len(f.values) > 0 && !slices.ContainsFunc(f.values, f.match) || slices.ContainsFunc(f.not, f.match) {
+			return false
+		}
+	}
+	return true
+}
+
+// matchesPrincipal reports whether the principal v matches the client. It
+// ignores the trust domain, which is not known here and may have aliases.
+func (c ztunnelClient) matchesPrincipal(v string) bool {
+	td, _, _ := strings.Cut(v, "/")
+	if td == "" || strings.Contains(td, "*") {
+		td = defaultTrustDomain
+	}
+	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.serviceAccount))
+}
+
+func (c ztunnelClient) matchesServiceAccount(v string) bool {
+	ns, sa, ok := strings.Cut(v, "/")
+	if !ok {
+		ns, sa = c.policyNamespace, v
+	}
+	return ns == c.namespace && sa == c.serviceAccount
+}
+
+// matchesWildcard reports whether s matches pattern, which may have a * at one
+// end, as in ztunnel.
+func matchesWildcard(pattern, s string) bool {
+	if x, ok := strings.CutPrefix(pattern, "*"); ok {
+		return strings.HasSuffix(s, x)
+	}
+	if x, ok := strings.CutSuffix(pattern, "*"); ok {
+		return strings.HasPrefix(s, x)
+	}
+	return pattern == s
+}
+
+// checkRuleValues reports pitfalls in the values of the policy's rules:
+// malformed principals, and source IP addresses in a policy that a waypoint
+// enforces.
+func (e *enforcementQuery) reportRuleValuePitfalls() {
+	atWaypoint := slices.ContainsFunc(e.result.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
+	for i, r := range e.policy.Spec.GetRules() {
+		path := fmt.Sprintf("rules[%d].", i)
+		for j, from := range r.GetFrom() {
+			s := from.GetSource()
+			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
+			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
+		}
+		for j, w := range r.GetWhen() {
+			if w.GetKey() == "source.principal" {
+				e.checkPrincipalFormat(fmt.Sprintf("%swhen[%d]", path, j),
+					slices.Concat(w.GetValues(), w.GetNotValues()))
+			}
+		}
+		if fields := sourceIPFieldPaths(r); atWaypoint && len(fields) > 0 {
+			id := pitfallIPDenyAtWaypoint
+			if e.isAllow() {
+				id = pitfallIPAllowAtWaypoint
+			}
+			e.addPitfall(id, path+fields[0], joinNames(fields))
+		}
+	}
+}
+
+// checkPrincipalFormat reports the principals that can never match because they
+// have the spiffe:// prefix or are IP addresses.
+func (e *enforcementQuery) checkPrincipalFormat(field string, principals []string) {
+	for _, p := range principals {
+		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
+			e.addPitfall(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
+		} else if _, err := netip.ParseAddr(p); err == nil {
+			e.addPitfall(pitfallAddressAsPrincipal, field, p)
+		}
+	}
+}

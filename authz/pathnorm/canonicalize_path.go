@@ -1,0 +1,196 @@
+package pathnorm
+
+import "slices"
+
+// A pathByteClass specifies how canonicalize treats a byte of a path. The
+// classes are those of the URL library that Envoy uses, which implements the
+// path state of the WHATWG URL standard and decodes unreserved characters.
+type pathByteClass uint8
+
+const (
+	classKeep    pathByteClass = iota // unchanged, whether escaped or not
+	classEncode                       // written as %XX; an escape is kept
+	classDecode                       // unreserved; an escape is decoded
+	classDot                          // ".", which may form a dot segment
+	classInvalid                      // NUL, escaped or not; rejects the path
+)
+
+var pathByteClasses = func() (t [256]pathByteClass) {
+	for c := range t {
+		if c < 0x21 || c > 0x7e {
+			t[c] = classEncode
+		}
+	}
+	for _, c := range []byte("\"#<>?\\^`{|}%") {
+		t[c] = classEncode
+	}
+	for c := '0'; c <= '9'; c++ {
+		t[c] = classDecode
+	}
+	for c := 'a'; c <= 'z'; c++ {
+		t[c], t[c-'a'+'A'] = classDecode, classDecode
+	}
+	for _, c := range []byte("-_~") {
+		t[c] = classDecode
+	}
+	t['.'] = classDot
+	t[0] = classInvalid
+	return t
+}()
+
+// isCanonical is a fast check for whether canonicalize would leave path
+// unchanged. It returns true only if that is certain.
+func isCanonical(path string) bool {
+	if path[0] != '/' {
+		return false
+	}
+	for i := 0; i < len(path); i++ {
+		switch pathByteClasses[path[i]] {
+		case classEncode, classInvalid: // includes "%"
+			return false
+		case classDot:
+			// This may be a dot segment. A name that merely starts with a dot
+			// also takes the slow path.
+			if path[i-1] == '/' {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// canonicalize normalizes path according to RFC 3986, sections 5.2.4 and 6.2.2,
+// in the way that browsers do. It returns false if path contains a NUL, escaped
+// or not.
+func canonicalize(path string) (string, bool) {
+	out := make([]byte, 0, len(path)+8)
+	ok := true
+	percentIndex := -1 // index in out of the last stray "%"
+	if path[0] != '/' && path[0] != '\\' {
+		out = append(out, '/')
+	}
+	for i := 0; i < len(path); {
+		c := path[i]
+		switch {
+		case c == '/' || c == '\\':
+			out = append(out, '/')
+			i++
+
+		case len(out) > 0 && out[len(out)-1] == '/' && leadingDotLen(path[i:]) > 0:
+			// The segment starts with a dot, which may be escaped.
+			rest := path[i:]
+			one := leadingDotLen(rest)
+			two := leadingDotLen(rest[one:])
+			switch {
+			case atSegmentEnd(rest[one:]): // ".": drop the segment and its slash
+				i += one
+				if i < len(path) {
+					i++
+				}
+			case two > 0 && atSegmentEnd(rest[one+two:]): // "..": also drop the previous segment
+				if out = out[:parentPathLen(out)]; percentIndex >= len(out) {
+					percentIndex = -1
+				}
+				i += one + two
+				if i < len(path) {
+					i++
+				}
+			default: // a name that starts with a dot
+				out = append(out, '.')
+				i += one
+			}
+
+		case c == '%':
+			v, valid := byte(0), false
+			if i+2 < len(path) {
+				v, valid = unhex(path[i+1], path[i+2])
+			}
+			switch {
+			case !valid:
+				percentIndex = len(out)
+				out = append(out, '%')
+				i++
+			case pathByteClasses[v] == classDecode || pathByteClasses[v] == classDot:
+				out = append(out, v)
+				i += 3
+				out = escapeStrayPercent(out, percentIndex, path[i:])
+			default:
+				ok = ok && pathByteClasses[v] != classInvalid
+				out = append(out, path[i:i+3]...)
+				i += 3
+			}
+
+		case pathByteClasses[c] == classEncode || pathByteClasses[c] == classInvalid:
+			ok = ok && pathByteClasses[c] != classInvalid
+			const hex = "0123456789ABCDEF"
+			out = append(out, '%', hex[c>>4], hex[c&15])
+			i++
+
+		default:
+			out = append(out, c)
+			i++
+		}
+	}
+	return string(out), ok
+}
+
+// escapeStrayPercent prevents the stray "%" at out[stray] from forming an
+// escape with characters that were decoded after it. For example, "%%34e"
+// becomes "%254e" instead of "%4e". The argument rest is the remaining input.
+// It returns the updated out.
+func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
+	if percentIndex < 0 || percentIndex < len(out)-3 {
+		return out
+	}
+	digits := string(out[percentIndex+1:])
+	if len(digits) == 1 && rest != "" {
+		digits += rest[:1]
+	}
+	if len(digits) != 2 {
+		return out
+	}
+	if _, escape := unhex(digits[0], digits[1]); !escape {
+		return out
+	}
+	return slices.Insert(out, percentIndex+1, '2', '5')
+}
+
+// leadingDotLen returns the length of a leading "." or "%2e" in s, or 0 if
+// there is none.
+func leadingDotLen(s string) int {
+	switch {
+	case s != "" && s[0] == '.':
+		return 1
+	case len(s) >= 3 && s[0] == '%' && s[1] == '2' && s[2]|0x20 == 'e':
+		return 3
+	}
+	return 0
+}
+
+func atSegmentEnd(s string) bool { return s == "" || s[0] == '/' || s[0] == '\\' }
+
+// parentPathLen returns the length of out without its last segment. The slice
+// out must end with a slash. The root is its own parent.
+func parentPathLen(out []byte) int {
+	i := len(out) - 1
+	for i > 0 && out[i-1] != '/' {
+		i--
+	}
+	return max(i, 1)
+}
+
+func unhex(a, b byte) (byte, bool) {
+	x, okA := hexDigit(a)
+	y, okB := hexDigit(b)
+	return x<<4 | y, okA && okB
+}
+
+func hexDigit(c byte) (byte, bool) {
+	switch {
+	case c >= '0' && c <= '9':
+		return c - '0', true
+	case c|0x20 >= 'a' && c|0x20 <= 'f':
+		return c | 0x20 - 'a' + 10, true
+	}
+	return 0, false
+}

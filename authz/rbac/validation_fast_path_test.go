@@ -1,0 +1,110 @@
+package rbac
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// TestFastCheckCoversAllMessageFields verifies that these messages have no
+// message-typed fields other than those that fastCheckKnownFields either
+// traverses or treats as inconclusive.
+func TestFastCheckCoversAllMessageFields(t *testing.T) {
+	for want, m := range map[string]proto.Message{
+		"audit_logging_options policies":                                &rbacv3.RBAC{},
+		"cel_config checked_condition condition permissions principals": &rbacv3.Policy{},
+		"rules":      &rbacv3.Permission_Set{},
+		"ids":        &rbacv3.Principal_Set{},
+		"google_re2": &matcherv3.RegexMatcher{},
+		// For messages with a oneof, only the fields outside the oneof are
+		// listed.
+		"": &rbacv3.Permission{}, " ": &rbacv3.Principal{}, "  ": &routev3.HeaderMatcher{},
+		"   ": &matcherv3.StringMatcher{}, "    ": &matcherv3.FilterStateMatcher{}, "     ": &matcherv3.PathMatcher{},
+	} {
+		var got []string
+		fields := m.ProtoReflect().Descriptor().Fields()
+		for i := range fields.Len() {
+			f := fields.Get(i)
+			oneof := f.ContainingOneof()
+			if f.Message() != nil && (oneof == nil || m.ProtoReflect().Descriptor().Name() == "RegexMatcher") {
+				got = append(got, string(f.Name()))
+			}
+		}
+		slices.Sort(got)
+		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
+			t.Errorf("%s has messages in %q, fastCheckKnownFields knows of %q",
+				m.ProtoReflect().Descriptor().Name(), s, want)
+		}
+	}
+}
+
+// TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
+// every message that fastCheckKnownFields traverses.
+func TestFastCheckFindsUnknownFields(t *testing.T) {
+	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
+		"permissions": [{"and_rules": {"rules": [
+			{"or_rules": {"rules": [{"header": {"name": ":method", "string_match": {"exact": "GET"}}}, {"header": {"name": "x"}}]}},
+			{"not_rule": {"url_path": {"path": {"safe_regex": {"regex": "a"}}}}}, {"destination_port": 80}]}}],
+		"principals": [{"and_ids": {"ids": [
+			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
+			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
+	if !fastCheckKnownFields(rules) || !passesFastValidation(rules) {
+		t.Fatal("fastCheckKnownFields gives up at what istiod writes")
+	}
+	for name, invalid := range map[string]*rbacv3.RBAC{
+		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},
+		"empty": {Policies: map[string]*rbacv3.Policy{"p": {}}},
+		"rule": {
+			Policies: map[string]*rbacv3.Policy{
+				"p": {Permissions: []*rbacv3.Permission{{}}, Principals: []*rbacv3.Principal{{}}},
+			},
+		},
+	} {
+		if passesFastValidation(invalid) {
+			t.Errorf("%s: not valid, but passesFastValidation", name)
+		}
+	}
+	n := 0
+	forEachMessage(rules.ProtoReflect(), func(m protoreflect.Message) {
+		n++
+		m.SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1))
+		if fastCheckKnownFields(rules) || passesFastValidation(rules) {
+			t.Errorf("an unknown field in %s is not found", m.Descriptor().FullName())
+		}
+		if _, err := Compile(rules); err == nil {
+			t.Errorf("an unknown field in %s is ignored", m.Descriptor().FullName())
+		}
+		m.SetUnknown(nil)
+	})
+	if n < 30 {
+		t.Errorf("only %d messages", n)
+	}
+}
+
+func forEachMessage(m protoreflect.Message, do func(protoreflect.Message)) {
+	do(m)
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		switch {
+		case f.IsMap():
+			v.Map().Range(func(_ protoreflect.MapKey, v protoreflect.Value) bool {
+				forEachMessage(v.Message(), do)
+				return true
+			})
+		case f.Message() == nil:
+		case f.IsList():
+			for i := range v.List().Len() {
+				forEachMessage(v.List().Get(i).Message(), do)
+			}
+		default:
+			forEachMessage(v.Message(), do)
+		}
+		return true
+	})
+}

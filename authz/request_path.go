@@ -1,0 +1,147 @@
+package authz
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// A requestPath is the normalized path of a request, as policies see it.
+type requestPath struct {
+	state         pathParseState
+	pathWithQuery string // with the query; the :path pseudo-header
+	// path excludes the query and the fragment. It is the value that url_path
+	// and uri_template match.
+	path string
+	// alsoMatchUnnormalized reports whether the unnormalized Request.Path is
+	// tested as well. It is set if the two differ only in their escaping. For
+	// example, a caller may pass "/a b" where a listener produces "/a%20b", and
+	// policies may use either form.
+	alsoMatchUnnormalized bool
+}
+
+type pathParseState uint8
+
+const (
+	pathUnparsed pathParseState = iota
+	pathAbsent
+	pathUnknown // the path cannot be normalized
+	pathUnambiguous
+	pathAmbiguous // Request.Path or OtherPaths also apply
+)
+
+// requestPath returns the request's normalized path, parsing it on first use.
+// Many policies may test the path, but some sets never do.
+func (e *requestEvaluation) requestPath() *requestPath {
+	if e.path.state == pathUnparsed {
+		e.path.parse(e.request)
+	}
+	return &e.path
+}
+
+func (p *requestPath) parse(r *Request) {
+	if !r.HTTP || r.Path == "" {
+		p.state = pathAbsent
+		return
+	}
+	p.state, p.pathWithQuery = pathUnambiguous, r.Path
+	if !r.PathNormalized {
+		target, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Path), pathnorm.Base)
+		if !ok {
+			p.state = pathUnknown
+			return
+		}
+		p.pathWithQuery, p.alsoMatchUnnormalized = target, target != r.Path && equalUnescaped(target, r.Path)
+	}
+	p.path = r.pathFromTarget(p.pathWithQuery)
+	if p.alsoMatchUnnormalized || len(r.OtherPaths) > 0 {
+		p.state = pathAmbiguous
+	}
+}
+
+// pathFromTarget returns target without its query and fragment. It also removes
+// path parameters if r.IgnorePathParameters is set.
+func (r *Request) pathFromTarget(target string) string {
+	if i := strings.IndexByte(target, '?'); i >= 0 {
+		target = target[:i]
+	}
+	if i := strings.IndexByte(target, '#'); i >= 0 {
+		target = target[:i]
+	}
+	if r.IgnorePathParameters {
+		target = pathnorm.StripParameters(target)
+	}
+	return target
+}
+
+// equalUnescaped reports whether the paths a and b differ only in their
+// percent-encoding.
+func equalUnescaped(a, b string) bool {
+	textA, errA := url.PathUnescape(a)
+	textB, errB := url.PathUnescape(b)
+	return errA == nil && errB == nil && textA == textB
+}
+
+// matchPath reports whether the function test accepts the request path, without
+// query and fragment, under match mode r. An unknown path counts as a possible
+// match for every test.
+func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) bool) bool {
+	p := e.requestPath()
+	switch p.state {
+	case pathUnambiguous:
+		return accepts(p.path)
+	case pathAmbiguous:
+		return accepts(p.path) || p.alsoMatchUnnormalized && accepts(e.request.pathFromTarget(e.request.Path)) ||
+			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, accepts)
+	}
+	return r == possibleMatch && p.state == pathUnknown
+}
+
+// matchPathWithQuery reports whether the function test accepts the request
+// path, including its query, under match mode r. An unknown path counts as a
+// possible match for every test.
+func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target string) bool) bool {
+	p := e.requestPath()
+	switch p.state {
+	case pathUnambiguous:
+		return accepts(p.pathWithQuery)
+	case pathAmbiguous:
+		if accepts(p.pathWithQuery) || p.alsoMatchUnnormalized && accepts(e.request.Path) {
+			return true
+		}
+		_, query, hasQuery := strings.Cut(p.pathWithQuery, "?")
+		if hasQuery {
+			query = "?" + query
+		}
+		return r == possibleMatch &&
+			slices.ContainsFunc(e.request.OtherPaths, func(path string) bool { return accepts(path + query) })
+	}
+	return r == possibleMatch && p.state == pathUnknown
+}
+
+// headerLine returns the i-th value of the named header or pseudo-header, and
+// reports whether that value exists. A request has at most one value for each
+// pseudo-header. As in Envoy, the name "host" refers to :authority.
+func (e *requestEvaluation) headerLine(name string, i int) (string, bool) {
+	r := e.request
+	if !r.HTTP {
+		return "", false
+	}
+	switch name {
+	case ":method":
+		return r.Method, i == 0 && r.Method != ""
+	case ":scheme":
+		return r.Scheme, i == 0 && r.Scheme != ""
+	case ":authority", "host":
+		return r.Authority, i == 0
+	case ":path":
+		p := e.requestPath()
+		return p.pathWithQuery, i == 0 && p.state != pathAbsent
+	}
+	if r.Headers == nil {
+		return "", false
+	}
+	return r.Headers.Header(name, i)
+}

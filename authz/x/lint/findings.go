@@ -1,0 +1,180 @@
+// Package lint finds errors in AuthorizationPolicies: rules that can never
+// affect a decision, rules that do not mean what they appear to, and rules that
+// traffic in an ambient mesh bypasses.
+//
+//	set, err := manifest.Load([]string{"policies/"}, manifest.Options{})
+//	for _, f := range lint.Check(set, lint.Options{}) {
+//		fmt.Println(f)
+//	}
+//
+// Each finding belongs to one of the [Rules], whose IDs are stable. Findings
+// that are stated as certain are proved from the meaning of the patterns.
+// Findings that are only suggested by a search have severity Info, and their
+// message states this. Lint finds more if the input also describes the
+// surrounding mesh: Services, Gateways, Namespaces, workloads,
+// RequestAuthentications and MeshConfig.
+//
+// To disable rules for one policy, annotate it with lint.gowaypoint.io/disable:
+// <rule>,<rule>.
+//
+// The API of this package may change in any release.
+package lint
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// DisableAnnotation is the annotation that disables lint rules for a policy.
+// Its value is a comma-separated list of rule IDs.
+const DisableAnnotation = "lint.gowaypoint.io/disable"
+
+// A Severity indicates how serious a finding is.
+type Severity string
+
+// The severities of findings.
+const (
+	Error   Severity = "error"   // the policy cannot work as written
+	Warning Severity = "warning" // probably does not work as intended
+	Info    Severity = "info"    // informational; does not fail a check
+)
+
+// A Finding is one problem that lint found in the input.
+type Finding struct {
+	RuleID   string                  `json:"rule"`
+	Severity Severity                `json:"severity"`
+	Object   string                  `json:"object"` // such as AuthorizationPolicy shop/readers
+	Location manifest.SourceLocation `json:"place"`
+	// FieldPath is the path of the affected field, such as
+	// spec.rules[0].to[0].operation.paths[1].
+	FieldPath string `json:"field,omitempty"`
+	Message   string `json:"text"` // the problem and its consequence
+	// Fix describes a verified correction: it removes the finding and changes
+	// no unrelated decision. It is empty if there is no such correction.
+	Fix string `json:"fix"`
+	// Hint suggests how to address a finding that has no Fix.
+	Hint string `json:"hint,omitempty"`
+	// Edit is the machine-readable form of Fix.
+	Edit *Edit `json:"edit,omitempty"`
+}
+
+// Remedy returns the finding's fix prefixed with "fix: " or, if there is no
+// fix, its hint prefixed with "hint: ".
+func (f Finding) Remedy() string {
+	if f.Fix != "" {
+		return "fix: " + f.Fix
+	}
+	return "hint: " + f.Hint
+}
+
+// String formats the finding on three lines: location, message and remedy.
+func (f Finding) String() string {
+	at := f.Object
+	if f.FieldPath != "" {
+		at += " " + f.FieldPath
+	}
+	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
+		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID,
+		EscapeControlChars(f.Message),
+		EscapeControlChars(f.Remedy()))
+}
+
+// EscapeControlChars escapes line breaks and other unprintable characters in
+// text, so that a string from the input cannot start a new line in a terminal
+// or CI log.
+func EscapeControlChars(text string) string {
+	var b strings.Builder
+	for _, c := range text {
+		if unicode.IsPrint(c) {
+			b.WriteRune(c)
+		} else {
+			b.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
+		}
+	}
+	return b.String()
+}
+
+// Options configures [Check].
+type Options struct {
+	// DisabledRules lists the IDs of lint rules to skip.
+	DisabledRules []string
+	// SeparateExamples indicates that the set is one variant of an input that
+	// has several, such as a repository of examples. Policies in different
+	// directories are then not assumed to be applied together.
+	SeparateExamples bool
+}
+
+// A Rule describes one kind of problem that lint detects.
+type Rule struct {
+	ID       string
+	Severity Severity
+	Summary  string
+}
+
+// Check lints all policies in set and returns the findings in input order.
+func Check(set *manifest.Set, o Options) []Finding {
+	l := newLinter(set, o)
+	l.checkValues()
+	l.checkRuleStructure()
+	l.checkShadowing()
+	l.checkPoliciesAgainstMesh()
+	l.checkJWTPolicies()
+	l.checkIstiodAcceptsPolicies()
+	l.attachVerifiedFixes()
+	l.locateFindings()
+	l.reportSkippedInput()
+	SortFindings(l.findings)
+	return l.findings
+}
+
+// SkippedInputRuleID is the ID of the lint rule that reports input that was not
+// checked.
+const SkippedInputRuleID = "input-skipped"
+
+// reportSkippedInput reports the files that could not be read. A finding has
+// severity Error if the file is known to contain policies, and Info otherwise.
+func (l *linter) reportSkippedInput() {
+	if _, on := l.severityByRule[SkippedInputRuleID]; !on {
+		return
+	}
+	for i := range l.manifests.SkippedInputs {
+		k := &l.manifests.SkippedInputs[i]
+		if k.Impact == manifest.ImpactNone {
+			continue
+		}
+		f := Finding{
+			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + k.File, Location: k.Location(),
+			Message: "the file " + k.Reason,
+			Hint:    "to skip the file, pass it to --exclude",
+		}
+		if k.Impact == manifest.ImpactPolicy {
+			f.Severity = Error
+		}
+		l.findings = append(l.findings, f)
+	}
+}
+
+// SortFindings sorts findings by file and line.
+func SortFindings(findings []Finding) {
+	slices.SortStableFunc(findings, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.Location.File, b.Location.File), cmp.Compare(a.Location.Line, b.Location.Line))
+	})
+}
+
+// CountErrorsAndWarnings returns the number of findings with a severity other
+// than Info.
+func CountErrorsAndWarnings(findings []Finding) int {
+	n := 0
+	for _, f := range findings {
+		if f.Severity != Info {
+			n++
+		}
+	}
+	return n
+}

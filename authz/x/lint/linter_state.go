@@ -1,0 +1,223 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// A linter holds the state of one call to [Check].
+type linter struct {
+	manifests      *manifest.Set
+	policies       []*lintedPolicy
+	severityByRule map[string]Severity // enabled rules, by ID
+	pathOptions    pathnorm.Options
+	findings       []Finding
+	// findingObjects holds the object of each finding, so that line numbers can
+	// be looked up at the end.
+	findingObjects          []fieldLocator
+	policyGroups            map[policyGroupKey]*policyGroup
+	gatewayServiceAccounts  map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
+	// requestSampleCache caches request samples by their size limit and the
+	// indexes of their policies. An entry is nil if no sample can be generated
+	// for the policies.
+	requestSampleCache  map[string]*requestSample
+	sampleSearchCount   int // samples requested; see maxSampleSearches
+	proposedEdits       []proposedEdit
+	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkMesh
+	// Last argument of policyConstraints.
+	constraintsCachePolicy *lintedPolicy
+	cachedConstraints      []dnf.Constraint
+	verifyingFix           bool // suppresses further proposed edits
+	separateExamples       bool // from Options.SeparateExamples
+}
+
+// A lintedPolicy is an AuthorizationPolicy together with the facts that the
+// linter has derived about it.
+type lintedPolicy struct {
+	*manifest.Policy
+	inputOrder      int // index in the input
+	targetRefs      []istio.Object
+	alternatives    []dnf.RuleAlternative
+	disabledRules   []string
+	hasErrorFinding bool // an Error finding was reported
+	dryRun          bool
+	actionKey       string
+	// targets lists the targets that the policy is certain to apply to,
+	// regardless of the rest of the mesh.
+	targets []manifest.Target
+}
+
+func newLinter(set *manifest.Set, o Options) *linter {
+	l := &linter{
+		manifests: set, separateExamples: o.SeparateExamples, severityByRule: map[string]Severity{},
+		pathOptions:             pathnorm.Base,
+		reportedRulePolicyPairs: map[string]bool{}, requestSampleCache: map[string]*requestSample{},
+		policyGroups: map[policyGroupKey]*policyGroup{},
+	}
+	for _, r := range Rules() {
+		if !slices.Contains(o.DisabledRules, r.ID) {
+			l.severityByRule[r.ID] = r.Severity
+		}
+	}
+	if mode, err := manifest.ParsePathNormalization(set.PathNormalization()); err == nil {
+		l.pathOptions = mode
+	}
+	byPolicy := map[int][]dnf.RuleAlternative{}
+	for _, a := range dnf.ExpandRules(set.IstioPolicies()) {
+		byPolicy[a.PolicyIndex] = append(byPolicy[a.PolicyIndex], a)
+	}
+	for i := range set.Policies {
+		p := &lintedPolicy{
+			Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
+			alternatives: byPolicy[i],
+		}
+		// checkValidity reports invalid values.
+		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
+		p.actionKey, p.targets = actionKeyOf(p), proxypath.GuaranteedTargets(set, p.Namespace, p.Spec)
+		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
+			if name = strings.TrimSpace(name); name != "" {
+				p.disabledRules = append(p.disabledRules, name)
+			}
+		}
+		l.policies = append(l.policies, p)
+	}
+	return l
+}
+
+// compileTarget returns the Istio target for which the linter compiles parts of
+// policies. Only its trust domains matter.
+func (l *linter) targetForCompiling() istio.Target {
+	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
+}
+
+// reportFinding adds a finding for the given field of policy p, with the lint
+// rule's default severity. It returns false if the rule is disabled.
+func (l *linter) reportFinding(p *lintedPolicy, rule, field, text, hint string) bool {
+	severity, on := l.severityByRule[rule]
+	return on && l.reportWithSeverity(severity, p, rule, field, text, hint)
+}
+
+// reportWithSeverity adds a finding for the given field of policy p, like
+// reportFinding, but overrides the lint rule's default severity.
+func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, field, text, hint string) bool {
+	if _, on := l.severityByRule[rule]; !on || slices.Contains(p.disabledRules, rule) {
+		return false
+	}
+	p.hasErrorFinding = p.hasErrorFinding || severity == Error
+	l.reportedRulePolicyPairs[rule+" "+p.name()] = true
+	l.addFinding(p, Finding{
+		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
+		Message: text, Hint: hint,
+	})
+	return true
+}
+
+// A fieldLocator is an input object that can return the file position of its
+// fields.
+type fieldLocator interface {
+	LocationToEdit(field string) manifest.SourceLocation
+}
+
+func (l *linter) addFinding(of fieldLocator, f Finding) {
+	l.findings, l.findingObjects = append(l.findings, f), append(l.findingObjects, of)
+}
+
+// reportAuthenticationFinding adds a finding for the given field of the
+// RequestAuthentication ra, as reportFinding does for a policy.
+func (l *linter) reportAuthenticationFinding(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
+	if severity, on := l.severityByRule[rule]; on {
+		l.addFinding(ra, Finding{
+			RuleID: rule, Severity: severity, Object: "RequestAuthentication " + ra.Namespace + "/" + ra.Name,
+			FieldPath: field, Message: text, Hint: hint,
+		})
+	}
+}
+
+// locateFindings sets the file position of every finding. It processes the
+// findings grouped by object, because each object has to be parsed again to
+// find its line numbers.
+func (l *linter) locateFindings() {
+	order := make([]int, len(l.findings))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(a, b int) int {
+		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
+	})
+	for _, i := range order {
+		l.findings[i].Location = l.findingObjects[i].LocationToEdit(l.findings[i].FieldPath)
+	}
+}
+
+func (p *lintedPolicy) name() string { return p.Namespace + "/" + p.Name }
+
+func (p *lintedPolicy) action() securityv1beta1.AuthorizationPolicy_Action { return p.Spec.GetAction() }
+
+func (p *lintedPolicy) isAllow() bool { return p.action() == securityv1beta1.AuthorizationPolicy_ALLOW }
+
+func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
+
+// describeNeverMatchEffect returns a message fragment that describes the effect
+// of a rule of p that never matches.
+func (p *lintedPolicy) describeNeverMatchEffect() string {
+	if p.isAllow() {
+		return "so it allows nothing"
+	}
+	if p.isDeny() {
+		return "so it denies nothing"
+	}
+	return "so it has no effect"
+}
+
+// policyConstraints returns the constraints of all rules of p, each listed
+// once. The last result is cached because consecutive calls are usually for the
+// same policy.
+func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
+	if l.constraintsCachePolicy == p {
+		return l.cachedConstraints
+	}
+	var out []dnf.Constraint
+	for i, r := range p.Spec.GetRules() {
+		at := fmt.Sprintf("spec.rules[%d]", i)
+		for j, from := range r.GetFrom() {
+			out = append(out, dnf.SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
+		}
+		for j, to := range r.GetTo() {
+			out = append(out, dnf.OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
+		}
+		out = append(out, dnf.ConditionConstraints(at, r.GetWhen())...)
+	}
+	l.constraintsCachePolicy, l.cachedConstraints = p, out
+	return out
+}
+
+// forEachValue calls f with each value of t, the value's field path, and
+// whether the value is negated.
+func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
+	for i, v := range t.Values {
+		f(v, fmt.Sprintf("%s[%d]", t.FieldPath, i), false)
+	}
+	for i, v := range t.NotValues {
+		f(v, fmt.Sprintf("%s[%d]", t.NotFieldPath, i), true)
+	}
+}
+
+// quoteList quotes values and joins them with commas for use in a message.
+func quoteList(values []string) string {
+	var out []string
+	for _, v := range values {
+		out = append(out, fmt.Sprintf("%q", v))
+	}
+	return strings.Join(out, ", ")
+}

@@ -1,0 +1,391 @@
+package lint
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+)
+
+// checkShadowing reports rules that can never affect a decision.
+func (l *linter) checkShadowing() {
+	pr := newRuleRelationProver(l.targetForCompiling())
+	type ruleRef struct {
+		p    *lintedPolicy
+		rule int
+	}
+	var open []ruleRef
+	isRedundant := map[ruleRef]bool{} // rules proved to have no effect
+	for i, p := range l.policies {
+		for rule := range p.Spec.GetRules() {
+			ownAlternatives := p.ruleAlternatives(rule)
+			if slices.ContainsFunc(ownAlternatives, func(a *dnf.RuleAlternative) bool {
+				reason, _ := pr.findContradiction(a)
+				return reason != ""
+			}) {
+				continue
+			}
+			switch at := (ruleRef{p, rule}); {
+			case l.checkDenyCoversAllow(pr, p, rule, ownAlternatives):
+			case l.checkShadowedRule(pr, i, rule, ownAlternatives):
+				isRedundant[at] = true
+			default:
+				open = append(open, at)
+			}
+		}
+	}
+	for _, at := range open {
+		if l.sampleSearchCount > maxSampleSearches {
+			break
+		}
+		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
+			return isRedundant[ruleRef{p, rule}]
+		})
+	}
+	l.requestSampleCache = map[string]*requestSample{} // release the samples, which are large
+}
+
+// ruleAlternatives returns the alternatives of the rule of p with the given
+// index.
+func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
+	var out []*dnf.RuleAlternative
+	for i := range p.alternatives {
+		if p.alternatives[i].RuleIndex == rule {
+			out = append(out, &p.alternatives[i])
+		}
+	}
+	return out
+}
+
+// checkShadowedRule reports a rule if each of its alternatives is covered by an
+// alternative of another rule, and returns whether that is the case. If two
+// rules cover each other, only the later one is reported.
+func (l *linter) checkShadowedRule(
+	pr ruleRelationProver, index, rule int, ownAlternatives []*dnf.RuleAlternative,
+) bool {
+	p := l.policies[index]
+	by, apart, others, opened := "", false, false, false
+	for _, a := range ownAlternatives {
+		found := ""
+		for _, b := range l.findCoveringCandidates(p, p.actionKey, a) {
+			o, j := b.policy, b.policy.inputOrder
+			later := j > index || j == index && b.RuleIndex > rule
+			if j == index && b.RuleIndex == rule || !pr.coversAlternative(b.RuleAlternative, a) ||
+				later && o.isWithinScopeOf(p) && pr.coversAlternative(a, b.RuleAlternative) {
+				continue
+			}
+			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
+				found = o.name() + " " + found
+			}
+			opened = opened || o != p && l.meshWideAllowAllRule(o) >= 0
+			apart, others = apart || l.inSeparateExamples(p, o), others || o != p
+			break
+		}
+		if found == "" {
+			return false
+		}
+		if by == "" {
+			by = found
+		}
+	}
+	// The lint rule mesh-wide-allow-all reports the cause once.
+	if opened {
+		return true
+	}
+	at := fmt.Sprintf("spec.rules[%d]", rule)
+	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
+	if apart {
+		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedMessagePrefix+text,
+			"check whether both policies are applied to the same "+
+				"cluster")
+		return true
+	}
+	reported := l.reportFinding(p, "shadowed-rule", at, text,
+		"narrow "+by+" if it matches more than intended; otherwise "+
+			"remove this rule")
+	// Offer removal only if the covering rule is in the same policy. Otherwise,
+	// deleting the other policy later would lock clients out.
+	if !others {
+		l.proposeEdit(reported, p, at)
+	}
+	return true
+}
+
+// ifBothAppliedMessagePrefix starts the message of a finding about two policies
+// that are not necessarily applied together.
+const ifBothAppliedMessagePrefix = "If both policies are applied: "
+
+// inSeparateExamples reports whether p and o belong to different examples and
+// so are not necessarily applied together.
+func (l *linter) inSeparateExamples(p, o *lintedPolicy) bool {
+	return l.separateExamples && filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
+}
+
+// checkDenyCoversAllow reports an ALLOW rule if each of its alternatives is
+// covered by a DENY rule, and returns whether that is the case.
+func (l *linter) checkDenyCoversAllow(
+	pr ruleRelationProver, p *lintedPolicy, rule int, ownAlternatives []*dnf.RuleAlternative,
+) bool {
+	if !p.isAllow() {
+		return false
+	}
+	by, apart := "", false
+	for _, a := range ownAlternatives {
+		found := ""
+		for _, b := range l.findCoveringCandidates(p, denyActionKey, a) {
+			if pr.coversAlternative(b.RuleAlternative, a) {
+				found, apart = fmt.Sprintf("%s rules[%d]", b.policy.name(), b.RuleIndex),
+					apart || l.inSeparateExamples(p, b.policy)
+				break
+			}
+		}
+		if found == "" {
+			return false
+		}
+		by = found
+	}
+	at, text := fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("DENY takes precedence over ALLOW, and %s denies "+
+		"every request that rules[%d] allows", by, rule)
+	const hint = "narrow the DENY rule, for example with notPrincipals or notPaths, or remove this rule"
+	if apart {
+		l.reportWithSeverity(Info, p, "deny-covers-allow", at, ifBothAppliedMessagePrefix+text, hint)
+	} else {
+		l.reportFinding(p, "deny-covers-allow", at, text, hint)
+	}
+	return true
+}
+
+// These constants limit the search for a request that shows that a rule has an
+// effect.
+const (
+	quickSampleSize         = 60   // requests; enough for most rules
+	fullSampleSize          = 3000 // requests
+	maxComparedAlternatives = 300  // per group of compared policies
+	// maxSampleSearches limits the number of request samples that are
+	// generated, at tens of milliseconds each. Rules that would need further
+	// samples are not checked.
+	maxSampleSearches = 150
+	// maxCachedSamples limits the number of cached request samples. It is
+	// enough for one namespace, whose policies are adjacent in the input.
+	maxCachedSamples = 24
+)
+
+// A requestSample holds requests generated from the constants of policies that
+// apply together, and matchers for the rules of those policies.
+type requestSample struct {
+	requests []*authz.Request
+	matchers []ruleMatcher
+}
+
+// findCoveringCandidates returns, in input order, the rule alternatives that
+// may match every request that the alternative a of policy p matches. It
+// considers the policies that apply wherever p does and whose action key (see
+// actionKeyOf) equals the argument kind.
+func (l *linter) findCoveringCandidates(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []coveringCandidate {
+	var out []coveringCandidate
+	for _, peers := range l.enclosingPolicyGroups(p, kind) {
+		if peers.index == nil {
+			peers.index = newCoveringRuleIndex(peers.policies)
+		}
+		for _, c := range peers.index.candidatesCovering(a) {
+			if p.isWithinScopeOf(c.policy) {
+				out = append(out, c)
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b coveringCandidate) int {
+		return cmp.Compare(a.policy.inputOrder, b.policy.inputOrder)
+	})
+	return slices.CompactFunc(out, func(a, b coveringCandidate) bool { return a.RuleAlternative == b.RuleAlternative })
+}
+
+type ruleMatcher struct {
+	dnf.Matcher
+	policy    *lintedPolicy
+	ruleIndex int
+}
+
+// checkPossiblyShadowed reports the given rule of p if every generated request
+// that matches it also matches another rule. It ignores the other rules for
+// which isRedundant returns true.
+func (l *linter) checkPossiblyShadowed(
+	pr ruleRelationProver, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+) {
+	if l.severityByRule["perhaps-shadowed"] == "" {
+		return
+	}
+	members := l.comparablePolicies(p)
+	if members == nil || pr.isDisjointFromOtherRules(p, rule, members, isRedundant) {
+		return
+	}
+	// A small sample shows the effect of most rules. The others need a full
+	// search, and there is time for only a limited number of those.
+	c := l.sampleRequests(members, quickSampleSize)
+	if c == nil {
+		return
+	}
+	if matters, _ := c.findExclusiveMatch(p, rule, isRedundant); matters {
+		return
+	}
+	if c = l.sampleRequests(members, fullSampleSize); c == nil {
+		return
+	}
+	if matters, matched := c.findExclusiveMatch(p, rule, isRedundant); !matters && matched > 0 {
+		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
+			fmt.Sprintf("the rule may be redundant: "+
+				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
+				"did not try may still need the rule", matched),
+			"check whether the rule is needed: run \"waypoint authz diff\" on the policies with and without it")
+	}
+}
+
+// findExclusiveMatch reports whether a request in the sample matches the given
+// rule of p and no other rule. If there is no such request, matched is the
+// number of requests that the rule matches.
+func (c *requestSample) findExclusiveMatch(
+	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+) (matters bool, matched int) {
+	for _, r := range c.requests {
+		ownAlternatives, others := false, false
+		for _, m := range c.matchers {
+			if m.policy == p && m.ruleIndex == rule {
+				ownAlternatives = ownAlternatives || m.Match(r)
+			} else if !others && !isRedundant(m.policy, m.ruleIndex) {
+				others = m.Match(r)
+			}
+		}
+		switch {
+		case ownAlternatives && !others:
+			return true, matched
+		case ownAlternatives:
+			matched++
+		}
+	}
+	return false, matched
+}
+
+// isDisjointFromOtherRules reports whether the given rule of p has an
+// alternative that provably shares no request with any other rule of the
+// policies in members.
+func (pr ruleRelationProver) isDisjointFromOtherRules(
+	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
+) bool {
+	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.RuleAlternative) bool {
+		for _, o := range members {
+			for i := range o.alternatives {
+				b := &o.alternatives[i]
+				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) && !pr.alternativesDisjoint(a, b) {
+					return false
+				}
+			}
+		}
+		return true
+	})
+}
+
+// alternativesDisjoint reports whether a and b require different values for
+// some attribute, which proves that no request matches both.
+func (pr ruleRelationProver) alternativesDisjoint(a, b *dnf.RuleAlternative) bool {
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		if !isSingleValued(t.Attribute) || len(t.Values) == 0 {
+			continue
+		}
+		if pr.anyConstraintSatisfies(b, t.Attribute, func(o *dnf.Constraint) bool {
+			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
+				return allMatch(o.Values, func(w string) bool {
+					if t.Attribute.Kind == dnf.Source {
+						ownAlternatives, _, ok := parseClientValue(a, t, v)
+						theirs, _, known := parseClientValue(b, o, w)
+						if ok && known && !strings.ContainsAny(ownAlternatives+theirs, "*{") &&
+							ownAlternatives != theirs {
+							return true
+						}
+					}
+					return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+				})
+			})
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// comparablePolicies returns the policies that have the same action as p and
+// apply wherever p does, including p. It returns nil if they have fewer than
+// two alternatives in total, or too many to compare.
+func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
+	var out []*lintedPolicy
+	alternatives := 0
+	for _, peers := range l.enclosingPolicyGroups(p, p.actionKey) {
+		for _, o := range peers.policies {
+			if !p.isWithinScopeOf(o) || slices.Contains(out, o) {
+				continue
+			}
+			if alternatives += len(o.alternatives); alternatives > maxComparedAlternatives {
+				// Return early, because this is called for each of possibly
+				// thousands of policies.
+				return nil
+			}
+			out = append(out, o)
+		}
+	}
+	if alternatives < 2 {
+		return nil
+	}
+	slices.SortFunc(out, func(a, b *lintedPolicy) int { return cmp.Compare(a.inputOrder, b.inputOrder) })
+	return out
+}
+
+// sampleRequests generates up to limit requests from the constants of the
+// policies in members, and compiles a matcher for each rule alternative. It
+// returns nil if the policies do not compile or maxSampleSearches is exceeded.
+func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
+	indexes := strconv.AppendInt(nil, int64(limit), 10)
+	var same []istio.Policy
+	for _, p := range members {
+		same = append(same, p.Policy.Policy)
+		indexes = strconv.AppendInt(append(indexes, ' '), int64(p.inputOrder), 10)
+	}
+	key := string(indexes)
+	if known, ok := l.requestSampleCache[key]; ok {
+		return known
+	}
+	if len(l.requestSampleCache) > maxCachedSamples {
+		clear(l.requestSampleCache)
+	}
+	if l.sampleSearchCount++; l.sampleSearchCount > maxSampleSearches {
+		return nil
+	}
+	// The entry stays nil if the policies do not compile, which is reported
+	// elsewhere.
+	l.requestSampleCache[key] = nil
+	found, err := witness.Generate(same,
+		witness.Options{Target: l.targetForCompiling(), PathOptions: l.pathOptions, Limit: limit})
+	if err != nil {
+		return nil
+	}
+	c := &requestSample{}
+	for i := range found.Queries {
+		if r, err := found.Queries[i].ToAuthzRequest(l.pathOptions); err == nil {
+			c.requests = append(c.requests, r)
+		}
+	}
+	for _, a := range dnf.ExpandRules(same) {
+		m, err := a.CompileMatcher(l.targetForCompiling())
+		if err != nil {
+			return nil
+		}
+		c.matchers = append(c.matchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
+	}
+	l.requestSampleCache[key] = c
+	return c
+}

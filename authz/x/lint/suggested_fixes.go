@@ -1,0 +1,380 @@
+package lint
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+)
+
+// A fix is offered only after it has been verified by applying it to a copy of
+// the policy and linting the copy. The finding must disappear, no new finding
+// may appear, and decisions may change only for requests that involve the
+// corrected value. A suggestion that cannot be verified is reported as a hint.
+
+// An Edit is a machine-readable change to a policy that fixes a finding.
+type Edit struct {
+	// Field is the path of the value or rule to change, such as
+	// spec.rules[0].to[0].operation.paths[1].
+	Field string `json:"field"`
+	// Values replace the value at Field. If Values is empty, the value or rule
+	// is removed. If Field names a list without an index, Values are appended
+	// to the list.
+	Values []string `json:"values"`
+}
+
+// String describes the edit as an instruction to the user.
+func (e *Edit) String() string {
+	switch {
+	case e.removesRule():
+		return "remove the rule"
+	case len(e.Values) == 0:
+		return "remove it"
+	}
+	if !strings.HasSuffix(e.Field, "]") {
+		return "add " + quoteList(e.Values)
+	}
+	return "replace with " + strings.Join(e.Values, " and ")
+}
+
+func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e.Field, ".") == 1 }
+
+// A proposedEdit is an edit that becomes the fix of a finding if it passes
+// verification.
+type proposedEdit struct {
+	findingIndex int // index into linter.findings
+	policy       *lintedPolicy
+	Edit
+}
+
+// maxVerifiedFixes limits the number of edits that are verified. Each takes
+// about a millisecond, and users do not read more than this. The remaining
+// findings have only hints.
+const maxVerifiedFixes = 2000
+
+// proposeEdit proposes a fix for the most recent finding: replace the value at
+// the path field of policy p with the given values. It does nothing if reported
+// is false, which means that no finding was added.
+func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
+	if reported && !l.verifyingFix {
+		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
+	}
+}
+
+// verifyFixes verifies the proposed edits and attaches those that pass to their
+// findings.
+func (l *linter) attachVerifiedFixes() {
+	type place struct {
+		p    *lintedPolicy
+		rule int
+	}
+	was := map[place]map[string]int{}
+	for i := range l.proposedEdits[:min(len(l.proposedEdits), maxVerifiedFixes)] {
+		o := &l.proposedEdits[i]
+		rule, ok := parseRuleIndex(o.Field)
+		if !ok {
+			continue
+		}
+		f := &l.findings[o.findingIndex]
+		if o.removesRule() {
+			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.isAllow()) && l.isRuleRedundant(o, rule)
+		} else {
+			at := place{o.policy, rule}
+			before := isolateRule(o.policy.Spec, rule)
+			if was[at] == nil {
+				was[at] = l.countFindingsInIsolation(o.policy, before)
+			}
+			lone := Edit{strings.Replace(o.Field, strconv.Itoa(rule), "0", 1), o.Values}
+			after := lone.apply(before)
+			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsInIsolation(o.policy, after)) &&
+				l.editHasNoSideEffects(o, before, after)
+		}
+		if ok {
+			f.Fix, f.Hint, f.Edit = o.String(), "", &o.Edit
+		}
+	}
+}
+
+// resolvesFinding reports whether an edit reduced the number of findings for
+// the given lint rule without adding findings for any rule. Both maps hold the
+// number of findings per lint rule, one from before the edit and one from after
+// it.
+func resolvesFinding(rule string, before, after map[string]int) bool {
+	for other, n := range after {
+		if n > before[other] {
+			return false
+		}
+	}
+	return after[rule] < before[rule]
+}
+
+// countFindingsInIsolation lints p by itself, with spec in place of its own,
+// and returns the number of findings per lint rule. Findings of severity Info
+// are not counted, except those of duplicate-value.
+func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
+	object, as := *p.Policy, *p
+	object.Spec = spec
+	as.Policy, as.hasErrorFinding = &object, false
+	as.alternatives = dnf.ExpandRules([]istio.Policy{object.Policy})
+	one := *l
+	one.verifyingFix, one.findingObjects = true, nil
+	one.policies, one.findings, one.reportedRulePolicyPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.checkValues()
+	one.checkRuleStructure()
+	one.checkTargetedServicePorts(&as)
+	if e := l.findPolicyEnforcers(&object.Policy); l.findPolicyEnforcers != nil {
+		one.checkZtunnelTrustDomain(&as, &e)
+	}
+	one.checkIstiodAcceptsPolicies()
+	out := map[string]int{}
+	for _, f := range one.findings {
+		if f.Severity != Info || f.RuleID == "duplicate-value" {
+			out[f.RuleID]++
+		}
+	}
+	return out
+}
+
+// editHasNoSideEffects evaluates generated requests against the rule before and
+// after the edit o. It reports whether every request whose decision changes
+// involves the corrected value. If the edit removes a value or a rule, no
+// decision may change.
+func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
+	// Ignore errors in the values next to the edited one.
+	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") {
+		lone := Edit{o.Field, o.Values}
+		before, lone.Field = isolateValue(o.policy.Spec, o.Field)
+		after = lone.apply(before)
+	}
+	target := l.targetForCompiling()
+	object := istio.Object{Kind: "Service", Namespace: o.policy.Namespace, Name: "any"}
+	target.Objects = []istio.Object{object}
+	var chains [2]authz.Chain
+	var both []istio.Policy
+	for i, s := range []*securityv1beta1.AuthorizationPolicy{before, after} {
+		p := o.policy.Policy.Policy
+		p.Spec = retargetToService(s, object.Name)
+		chain, err := compileChain(p, target)
+		// istiod rejects the original policy, so no proxy was enforcing it.
+		if err != nil && i == 0 {
+			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{
+				Action: s.GetAction(), ActionDetail: s.GetActionDetail(),
+				Rules: []*securityv1beta1.Rule{neverMatchingRule},
+			}, object.Name)
+			chain, err = compileChain(p, target)
+		}
+		if err != nil {
+			return false
+		}
+		both, chains[i] = append(both, p), chain
+	}
+	old, corrected, ok := l.oldAndNewValueMatchers(o)
+	if !ok {
+		return false
+	}
+	found, err := witness.Generate(both, witness.Options{
+		Target: target, PathOptions: l.pathOptions, Limit: quickSampleSize * 5,
+	})
+	if err != nil {
+		return false
+	}
+	for i := range found.Queries {
+		r, err := found.Queries[i].ToAuthzRequest(l.pathOptions)
+		if err != nil {
+			continue
+		}
+		if chains[0].Decide(r).Allowed != chains[1].Decide(r).Allowed && old.Match(r) == corrected.Match(r) {
+			return false
+		}
+	}
+	return true
+}
+
+func compileChain(p istio.Policy, t istio.Target) (authz.Chain, error) {
+	rules, err := istio.Compile([]istio.Policy{p}, t)
+	if err != nil {
+		return nil, err
+	}
+	return rules.Chain()
+}
+
+// neverMatchingRule is a rule that matches no request.
+var neverMatchingRule = &securityv1beta1.Rule{
+	From: []*securityv1beta1.Rule_From{
+		{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}},
+	},
+}
+
+// isRuleRedundant reports whether removing the given rule of o's policy changes
+// no decision for a sample of requests, considering the other policies that
+// apply together with it.
+func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
+	members := l.comparablePolicies(o.policy)
+	if members == nil {
+		return false
+	}
+	c := l.sampleRequests(members, quickSampleSize*5)
+	if c == nil {
+		return false
+	}
+	matters, _ := c.findExclusiveMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	return !matters
+}
+
+// oldAndNewValueMatchers returns matchers for the value that o corrects and for
+// its replacement. It returns false if they cannot be built.
+func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
+	list, at := cutTrailingIndex(o.Field)
+	for _, t := range l.policyConstraints(o.policy) {
+		values := t.Values
+		if t.NotFieldPath == list {
+			values = t.NotValues
+		} else if t.FieldPath != list {
+			continue
+		}
+		if at >= len(values) {
+			return old, corrected, false
+		}
+		var err error
+		with := o.Values
+		if t.Values, t.NotValues = values[at:at+1], nil; o.Field == list {
+			t.Values, with = values, slices.Concat(values, with)
+		}
+		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace,
+			l.targetForCompiling()); err != nil {
+			old = dnf.Matcher{} // istiod rejects the old value
+		}
+		if len(with) == 0 {
+			return old, old, true // no decision may change
+		}
+		t.Values = with
+		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.targetForCompiling())
+		return old, corrected, err == nil
+	}
+	return old, corrected, false
+}
+
+// retargetToService returns a copy of s that targets the named Service, where
+// all fields of a policy are enforced.
+func retargetToService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
+	return &securityv1beta1.AuthorizationPolicy{
+		Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name),
+	}
+}
+
+func serviceRefs(name string) []*typev1beta1.PolicyTargetReference {
+	return []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: name}}
+}
+
+// parseRuleIndex returns the index of the rule that contains field.
+func parseRuleIndex(field string) (int, bool) {
+	rest, ok := strings.CutPrefix(field, "spec.rules[")
+	text, _, closed := strings.Cut(rest, "]")
+	i, err := strconv.Atoi(text)
+	return i, ok && closed && err == nil
+}
+
+// isolateRule returns a shallow copy of s that contains only rule i.
+func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
+	return &securityv1beta1.AuthorizationPolicy{
+		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
+		ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
+	}
+}
+
+// isolateValue returns a copy of s in which each list on the path to field
+// contains only the entry on that path. It also returns the path of the value
+// in the copy.
+func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
+	out := proto.CloneOf(s)
+	m := out.ProtoReflect()
+	steps := strings.Split(strings.TrimPrefix(field, "spec."), ".")
+	for i, step := range steps {
+		name, at := cutTrailingIndex(step)
+		f := m.Descriptor().Fields().ByJSONName(name)
+		if !f.IsList() {
+			m = m.Mutable(f).Message()
+			continue
+		}
+		list := m.Mutable(f).List()
+		if name != "when" { // keep conditions, since all must match
+			list.Set(0, list.Get(at))
+			list.Truncate(1)
+			steps[i], at = name+"[0]", 0
+		}
+		if i < len(steps)-1 {
+			m = list.Get(at).Message()
+		}
+	}
+	return out, "spec." + strings.Join(steps, ".")
+}
+
+// cutTrailingIndex splits a field path into the list and its final index. If
+// the path does not end in an index, it returns field and 0.
+func cutTrailingIndex(field string) (list string, at int) {
+	i := strings.LastIndexByte(field, '[')
+	at, err := strconv.Atoi(strings.TrimSuffix(field[i+1:], "]"))
+	if err != nil {
+		return field, 0
+	}
+	return field[:i], at
+}
+
+// apply returns a copy of spec with the edit applied. It returns nil if the
+// field does not exist.
+func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1.AuthorizationPolicy {
+	out := proto.CloneOf(spec)
+	// Keep the original selector, because a copy may select different pods. See
+	// istio.SelectsNobody.
+	out.Selector = spec.GetSelector()
+	m := out.ProtoReflect()
+	steps := strings.Split(strings.TrimPrefix(e.Field, "spec."), ".")
+	for i, step := range steps {
+		name, at := cutTrailingIndex(step)
+		field := m.Descriptor().Fields().ByJSONName(name)
+		switch {
+		case field == nil:
+			return nil
+		case !field.IsList():
+			m = m.Mutable(field).Message()
+			continue
+		}
+		list := m.Mutable(field).List()
+		if name == step { // append to the list
+			for _, v := range e.Values {
+				list.Append(protoreflect.ValueOfString(v))
+			}
+			return out
+		}
+		if at >= list.Len() {
+			return nil
+		}
+		if i < len(steps)-1 {
+			m = list.Get(at).Message()
+			continue
+		}
+		var rest []protoreflect.Value
+		for k := at + 1; k < list.Len(); k++ {
+			rest = append(rest, list.Get(k))
+		}
+		list.Truncate(at)
+		for _, v := range e.Values {
+			if !slices.ContainsFunc(rest, func(o protoreflect.Value) bool { return o.String() == v }) {
+				list.Append(protoreflect.ValueOfString(v))
+			}
+		}
+		for _, v := range rest {
+			list.Append(v)
+		}
+	}
+	return out
+}

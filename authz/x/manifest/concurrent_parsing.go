@@ -1,0 +1,134 @@
+package manifest
+
+import (
+	"bytes"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"runtime"
+)
+
+// A parseQueue parses files concurrently on all CPUs and passes them to the
+// reader in input order. For large directories, parsing takes much longer than
+// interpreting the result.
+type parseQueue struct {
+	reader       *manifestReader
+	pendingReads []func(*manifestReader)
+}
+
+// parseAheadLimit returns how many files may be parsed before the reader
+// consumes them. The limit keeps all CPUs busy while a large file is being
+// parsed, and keeps memory use low.
+func parseAheadLimit() int { return 16 * runtime.GOMAXPROCS(0) }
+
+// enqueue schedules f to run after all previously queued functions.
+func (q *parseQueue) enqueue(f func(*manifestReader)) {
+	q.pendingReads = append(q.pendingReads, f)
+	if len(q.pendingReads) > parseAheadLimit() {
+		q.pendingReads[0](q.reader)
+		q.pendingReads = q.pendingReads[1:]
+	}
+}
+
+func (q *parseQueue) enqueueError(file, problem string) {
+	q.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
+}
+
+// enqueueSource starts a goroutine that calls read and parses the result, and
+// queues the parsed file for the reader.
+func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
+	done := make(chan func(*manifestReader), 1)
+	go func() {
+		s, err := read()
+		if err != nil {
+			done <- func(r *manifestReader) { r.addFileError(s.Name, errorWithoutPath(err)) }
+			return
+		}
+		p := q.reader.options.Cache.parse(s)
+		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
+	}()
+	q.enqueue(func(r *manifestReader) {
+		r.fromDirectory = fromDirectory
+		(<-done)(r)
+		r.fromDirectory = false
+	})
+}
+
+func (q *parseQueue) finish() (*Set, error) {
+	for _, f := range q.pendingReads {
+		f(q.reader)
+	}
+	return q.reader.buildSet()
+}
+
+// A parsedFile holds the documents of a file and the errors from parsing it.
+type parsedFile struct {
+	documents []parsedDocument
+	errors    Errors
+	text      []byte // UTF-8 content; nil if not decodable
+}
+
+type parsedDocument struct {
+	location SourceLocation
+	*documentNode
+	span sourceSpan
+}
+
+// parseSource parses s as a stream of JSON values or YAML documents.
+func parseSource(s SourceFile) parsedFile {
+	data, err := toUTF8(s.Data)
+	if err != nil {
+		return parsedFile{errors: Errors{{SourceLocation: SourceLocation{File: s.Name}, Problem: err.Error()}}}
+	}
+	out := parsedFile{text: data}
+	if looksLikeJSON(data) {
+		var p documentParser
+		values, err := p.parseJSON(data)
+		if err == nil {
+			for i, n := range values {
+				out.documents = append(out.documents, parsedDocument{
+					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true},
+				})
+			}
+			return out
+		}
+		if filepath.Ext(s.Name) == ".json" {
+			out.errors = Errors{newJSONError(s.Name, err)}
+			return out
+		}
+	}
+	if out.documents = parseStreamFast(s.Name, data); out.documents == nil {
+		out.documents, out.errors = parseEachDocument(s.Name, data)
+	}
+	return out
+}
+
+// readParsedFile reads the documents in p, which was parsed from s, and handles
+// its parse errors.
+func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
+	if r.maySkipCurrentFile() && bytes.Contains(p.text, []byte("#@")) && yttTemplatePattern.Match(p.text) {
+		r.skipFile(s.Name, p.text, "is a ytt template; pass the output of ytt instead")
+		return
+	}
+	if len(p.errors) > 0 {
+		if p.text != nil && r.handleUnparsableFile(s.Name, p.text) {
+			return
+		}
+		for _, e := range p.errors {
+			if mark := placeholderPattern.Find(p.text); mark != nil {
+				e.Problem += fmt.Sprintf("; the file has unresolved placeholders such as %s, so pass the rendered "+
+					"file instead", mark)
+			}
+		}
+		r.errors = append(r.errors, p.errors...)
+	}
+	for _, d := range p.documents {
+		r.currentObjectSpan = d.span
+		r.readDocument(d.location, d.documentNode)
+	}
+}
+
+// placeholderPattern matches the placeholders that other tools substitute:
+// ${NAMESPACE} (envsubst, Flux), $(NAMESPACE) (kustomize) and {{
+// .Values.namespace }} (Helm).
+var placeholderPattern = regexp.MustCompile(`\$\{[A-Za-z_]\w*[^}]*\}|\$\([A-Z_]+\)|\{\{[^}]*\}\}`)

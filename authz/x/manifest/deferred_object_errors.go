@@ -1,0 +1,122 @@
+package manifest
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Repositories contain objects that cannot be applied as written, for example
+// because they are for old releases, are part of an exercise, or contain
+// placeholders. Such an object is omitted if it was found in a directory and no
+// policy depends on it.
+
+// An invalidObject is an object from a repository whose errors are deferred
+// until it is known whether a policy depends on it.
+type invalidObject struct {
+	istio.Object
+	isWaypoint bool
+	errors     Errors
+	text       []byte
+}
+
+// inRepository reports whether the current file was found in a directory whose
+// unreadable parts may be skipped. See [Options.SkipUnreadableInput].
+func (r *manifestReader) maySkipCurrentFile() bool {
+	return r.fromDirectory && r.options.SkipUnreadableInput
+}
+
+// deferObjectErrors moves r.errors[from:], the errors of the object n, to
+// r.invalidObjects if n may be omitted. The errors are reinstated if a policy
+// turns out to depend on the object.
+func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode) {
+	if n.kind != kindObject {
+		return
+	}
+	kind := n.stringField("kind")
+	wrong := slices.Clone(r.errors[firstErrorIndex:])
+	if !r.maySkipCurrentFile() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
+		return e.conflictingFile != ""
+	}) || mayAffectDecisions(n, wrong[0]) {
+		return
+	}
+	r.errors = r.errors[:firstErrorIndex]
+	o := istio.Object{
+		Group: r.kindHandlers[kind].group, Kind: kind, Namespace: r.namespaceOf(n),
+		Name: n.memberValue("metadata").stringField("name"),
+	}
+	r.invalidObjects = append(r.invalidObjects, invalidObject{
+		o, n.memberValue("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON(),
+	})
+}
+
+// mayAffectDecisions reports whether the invalid object n is a policy, possibly
+// with a misspelled kind, or contains a MeshConfig that a cluster could accept.
+// The parameter first is the object's first error.
+func mayAffectDecisions(n *documentNode, firstErr *Error) bool {
+	kind, spec := n.stringField("kind"), n.memberValue("spec")
+	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
+		strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
+		kind == "" && (spec.memberValue("rules") != nil || spec.memberValue("jwtRules") != nil ||
+			spec.memberValue("action") != nil) ||
+		firstErr.FieldPath != "apiVersion" &&
+			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
+}
+
+// resolveInvalidObjects reinstates the errors of invalid waypoints and of the
+// invalid objects that policies depend on, and omits all other invalid objects.
+// It is called after all policies have been read.
+func (r *manifestReader) resolveInvalidObjects() {
+	if len(r.invalidObjects) == 0 {
+		return
+	}
+	needed := map[istio.Object]bool{}
+	for i := range r.resultSet.Policies {
+		p := &r.resultSet.Policies[i].Policy
+		needed[istio.Object{Kind: "Namespace", Name: p.Namespace}] = true
+		for _, o := range TargetRefs(p) {
+			needed[o] = true
+		}
+	}
+	for _, s := range r.invalidObjects {
+		if s.Kind == "Namespace" {
+			s.Namespace = ""
+		}
+		if s.isWaypoint || needed[s.Object] {
+			r.errors = append(r.errors, s.errors...)
+			continue
+		}
+		firstErr := s.errors[0]
+		r.recordOmittedInput(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
+			"is invalid: "+strings.TrimPrefix(firstErr.FieldPath+": ", ": ")+firstErr.Problem)
+		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
+			(h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
+			r.resultSet.InvalidObjects = append(r.resultSet.InvalidObjects, firstErr)
+			r.resultSet.meshDetails.invalidObjects[s.Object] = firstErr
+			k := SkippedInput{File: firstErr.File, Line: firstErr.Line,
+				Reason: "has an invalid " + firstErr.Object + ": " +
+					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
+			if meshTopologyPattern.Match(s.text) {
+				k.Impact = ImpactTopology
+			}
+			r.recordSkippedInput(k, s.text)
+		}
+	}
+}
+
+// readDeferredEnvoyConfigs reads the Envoy configurations found in a
+// repository, but only if the repository has no policies. Otherwise the
+// configurations would be evaluated instead of the policies.
+func (r *manifestReader) readDeferredEnvoyConfigs() {
+	for _, d := range r.deferredEnvoyConfigs {
+		if len(r.resultSet.Policies) > 0 {
+			r.recordOmittedInput(d.location, "document",
+				"is an Envoy configuration; pass the file by itself to evaluate it")
+		} else {
+			r.readEnvoyConfig(d.location, d.documentNode)
+		}
+	}
+}

@@ -1,0 +1,217 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	meshconfig "istio.io/api/mesh/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// A directory can contain several definitions of one object, for example for
+// different overlays, examples or releases. Definitions that agree on
+// everything relevant to authorization count as one object. If they disagree,
+// it is unknown which one is applied.
+//
+// For policies, Gateways and MeshConfig this is an error, because every
+// decision depends on them. Other conflicts are listed in Set.Conflicts and
+// cause an error only if the caller chooses the object as a target.
+
+// A DefinitionConflict describes an object that has several definitions in the
+// input which differ in a way that is relevant to authorization.
+type DefinitionConflict struct {
+	// Object identifies the object. A Namespace has its name in Object.Name. A
+	// Pod or pod controller has the kind Workload.
+	Object                            istio.Object
+	FirstDefinition, SecondDefinition SourceLocation
+	// Consequence describes how the conflict is handled.
+	Consequence string
+}
+
+func (t DefinitionConflict) String() string {
+	return fmt.Sprintf("%s has conflicting definitions at %s and %s",
+		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
+}
+
+// An objectDefinition records where an object was first defined.
+type objectDefinition struct {
+	SourceLocation
+	index int // in the Set's list; policies and Gateways only
+}
+
+const msgPassOnlyAppliedManifests = "pass only the manifests that are applied together"
+
+// checkDuplicate reports whether an object with the same kind and name as o has
+// already been read. If so, it calls isIdentical with the index of the earlier
+// object, and records an error if that function returns false.
+func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first int) bool) bool {
+	if o.firstDefinition == nil {
+		return false
+	}
+	if isIdentical(o.firstDefinition.index) {
+		r.recordIgnoredInput(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
+	} else {
+		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
+			msgPassOnlyAppliedManifests)
+		o.objectDecoder.errs[len(o.objectDecoder.errs)-1].conflictingFile = o.firstDefinition.File
+	}
+	return true
+}
+
+// samePolicy reports whether a and b have the same spec and dry-run annotation.
+func samePolicy(a, b *istio.Policy) bool {
+	return proto.Equal(a.Spec, b.Spec) && a.Annotations[istio.DryRun] == b.Annotations[istio.DryRun]
+}
+
+// sameMeshConfig reports whether a and b agree on all fields that affect
+// authorization.
+func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
+	used := func(m *meshconfig.MeshConfig) proto.Message {
+		out := &meshconfig.MeshConfig{
+			RootNamespace:      cmp.Or(m.GetRootNamespace(), "istio-system"),
+			TrustDomain:        cmp.Or(m.GetTrustDomain(), "cluster.local"),
+			TrustDomainAliases: m.GetTrustDomainAliases(),
+		}
+		for _, p := range m.GetExtensionProviders() {
+			// Other providers are for tracing, logs and metrics.
+			if p.GetEnvoyExtAuthzHttp() != nil || p.GetEnvoyExtAuthzGrpc() != nil {
+				out.ExtensionProviders = append(out.ExtensionProviders, p)
+			}
+		}
+		return out
+	}
+	return proto.Equal(used(a), used(b)) &&
+		(&Set{MeshConfig: a}).PathNormalization() == (&Set{MeshConfig: b}).PathNormalization()
+}
+
+// meshLabels returns the labels of a Namespace that determine how it takes part
+// in the mesh.
+func meshLabels(all labels) labels {
+	out := maps.Clone(all)
+	maps.DeleteFunc(out, func(name, _ string) bool { return !strings.HasPrefix(name, "istio") })
+	return out
+}
+
+// checkNamespaceConsistent reports whether the Namespace o has the same mesh
+// labels as its earlier definitions. If not, it records a conflict, and the
+// Namespace is treated as missing from the input.
+func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
+	name := o.Metadata.Name
+	if o.firstDefinition == nil ||
+		maps.Equal(meshLabels(r.resultSet.meshDetails.namespaceLabels[name]), meshLabels(o.Metadata.Labels)) {
+		return true
+	}
+	if !r.resultSet.meshDetails.conflictingNamespaces[name] {
+		r.resultSet.meshDetails.conflictingNamespaces[name] = true
+		r.resultSet.Conflicts = append(r.resultSet.Conflicts, DefinitionConflict{
+			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
+			"its labels are treated as unknown",
+		})
+	}
+	return false
+}
+
+// resolveServices adds each Service to the mesh once, with its waypoint, and
+// records conflicting definitions.
+func (r *manifestReader) resolveServices() {
+	m := &r.resultSet.Mesh
+	type placed struct {
+		*parsedService
+		index int
+	}
+	first, reported := map[istio.Object]placed{}, map[istio.Object]bool{}
+	for i := range r.resultSet.meshDetails.services {
+		s := &r.resultSet.meshDetails.services[i]
+		s.Waypoint = r.resultSet.meshDetails.resolveWaypoint(s.Namespace, s.labels)
+		_, own := s.labels[labelUseWaypoint]
+		s.WaypointUnknown = !own && !r.resultSet.meshDetails.hasNamespace(s.Namespace)
+		if other, duplicate := first[s.Object]; duplicate {
+			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
+				maps.Equal(other.targetPorts, s.targetPorts) &&
+				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
+			if !isIdentical && !reported[s.Object] {
+				reported[s.Object] = true
+				r.resultSet.Conflicts = append(r.resultSet.Conflicts, DefinitionConflict{
+					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
+				})
+			}
+			continue
+		}
+		first[s.Object] = placed{s, len(m.Services)}
+		if value, own := s.labels[labelIngressUseWaypoint]; own {
+			r.resultSet.meshDetails.ingressUseWaypoint[s.Object] = value
+		}
+		for port, to := range s.targetPorts {
+			r.resultSet.meshDetails.portMappings[portKey{s.Object, port}] = to
+		}
+		m.Services = append(m.Services, s.Service)
+	}
+}
+
+// resolveWorkloads adds the workloads to the mesh. Pods with the same owner are
+// added once. Otherwise every distinct definition of a workload is added,
+// because its pods could match any of them.
+func (r *manifestReader) resolveWorkloads() {
+	m := &r.resultSet.Mesh
+	versions := map[string][]int{}
+	places := map[string]SourceLocation{}
+	for i := range r.resultSet.meshDetails.workloads {
+		w := &r.resultSet.meshDetails.workloads[i]
+		key := w.Namespace + "/" + w.Name
+		if w.hasOwner && versions[key] != nil {
+			continue
+		}
+		w.Waypoint = r.resultSet.meshDetails.resolveWaypoint(w.Namespace, w.Labels)
+		if w.Mode = r.resultSet.meshDetails.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.resultSet.meshDetails.isClassicGateway(w.Labels) {
+			w.Gateway, w.Mode = true, istio.HasSidecar
+		}
+		known := false
+		for _, v := range versions[key] {
+			known = known || reflect.DeepEqual(m.Workloads[v], w.Workload)
+		}
+		if known {
+			continue
+		}
+		switch len(versions[key]) {
+		case 0:
+			places[key] = w.location
+		case 1:
+			r.resultSet.Conflicts = append(r.resultSet.Conflicts,
+				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
+					"its pods may match either " +
+						"definition"})
+		}
+		versions[key] = append(versions[key], len(m.Workloads))
+		m.Workloads = append(m.Workloads, w.Workload)
+	}
+}
+
+// conflictError returns an error if o has conflicting definitions.
+func (s *Set) conflictError(o istio.Object) error {
+	for _, t := range s.Conflicts {
+		if t.Object == o {
+			return fmt.Errorf("%s: %s", t, msgPassOnlyAppliedManifests)
+		}
+	}
+	return nil
+}
+
+// nextIndexForKind returns the index that the next object of the given kind
+// will have in its list.
+func (s *Set) nextIndexForKind(kind string) int {
+	switch kind {
+	case "AuthorizationPolicy":
+		return len(s.Policies)
+	case "RequestAuthentication":
+		return len(s.Authentications)
+	case "Gateway":
+		return len(s.Mesh.Gateways)
+	}
+	return 0
+}

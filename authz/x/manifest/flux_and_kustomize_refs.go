@@ -1,0 +1,301 @@
+package manifest
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// This file follows the references in a GitOps repository: the resources of
+// kustomizations and the paths of Flux Kustomizations. They determine which
+// files belong to the input and to which namespaces those files are applied.
+
+const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
+
+// A fluxTarget is a directory that Flux applies, together with its
+// targetNamespace.
+type fluxTarget struct{ dir, namespace string }
+
+// absPath returns path as an absolute path, which is the key under which the
+// walker tracks it.
+func (w *inputFileWalker) absPath(path string) string {
+	if filepath.IsAbs(path) {
+		return filepath.Clean(path)
+	}
+	return filepath.Join(w.workDir, path)
+}
+
+// isExcludedOrInExcludedDir reports whether the caller excluded path or one of
+// its parent directories.
+func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
+	for ; filepath.Dir(path) != path && filepath.Base(path) != ".."; path = filepath.Dir(path) {
+		if w.isExcluded(path) {
+			return true
+		}
+	}
+	return false
+}
+
+// followReferences adds all files and directories that the files found so far
+// refer to. The lists w.foundFiles and w.unbuiltKustomizationDirs grow while it
+// runs.
+func (w *inputFileWalker) followReferences(root string) {
+	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
+		if files < len(w.foundFiles) {
+			name := w.foundFiles[files].name
+			w.followFluxKustomizations(root, name, filepath.Dir(name), readFileWithinLimit(name))
+			files++
+			continue
+		}
+		dir := w.unbuiltKustomizationDirs[dirs]
+		dirs++
+		for _, e := range kustomizationResources(readKustomization(dir)) {
+			path := filepath.Join(dir, e.scalarText)
+			switch info, err := os.Stat(path); {
+			case err != nil || w.isExcludedOrInExcludedDir(path):
+			case info.IsDir():
+				w.walkDir(path)
+			default:
+				w.addFoundFile(path, info.Size())
+			}
+		}
+	}
+}
+
+// kustomizationResources returns the files, directories and URLs that the
+// kustomization k lists.
+func kustomizationResources(k *documentNode) []*documentNode {
+	return slices.Concat(k.memberValue("resources").elements(), k.memberValue("bases").elements(),
+		k.memberValue("components").elements())
+}
+
+// followFluxKustomizations adds the directories that the Flux Kustomizations in
+// text apply. The text was read from file in the directory dir, which was
+// reached from the input path root.
+func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
+	if !w.reader.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
+		return
+	}
+	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
+		if d.stringField("kind") != "Kustomization" ||
+			!strings.HasPrefix(d.stringField("apiVersion"), fluxAPIGroupPrefix) {
+			continue
+		}
+		spec := d.memberValue("spec")
+		namespace, source := spec.stringField("targetNamespace"), spec.memberValue("sourceRef")
+		w.enqueue(func(r *manifestReader) {
+			r.recordPlaceholderValues(spec.memberValue("postBuild").memberValue("substitute"))
+		})
+		w.recordSkippedPatches(file, "", namespace, spec)
+		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
+		if target == "" {
+			k := SkippedInput{
+				File: file, Line: d.location.Line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
+				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
+					" is not in this repository",
+			}
+			if source.stringField("kind") == "GitRepository" && source.stringField("name") == "flux-system" {
+				// If the first element of the path exists, the repository is
+				// part of the input, and Flux would not find anything to apply
+				// either.
+				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
+					"/"))), "/")
+				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
+					k.Impact = ImpactUnknown
+				}
+			} else if namespace != "" {
+				k.Impact = ImpactUnknown
+			}
+			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
+				w.enqueue(func(r *manifestReader) { r.recordSkippedInput(k, spec.toJSON()) })
+			}
+			continue
+		}
+		app := fluxTarget{w.absPath(target), namespace}
+		if w.fluxTargets[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
+			continue
+		}
+		w.fluxTargets[app] = true
+		if w.walkedDirs[app.dir] || !w.buildKustomization(root, target, namespace) {
+			w.walkDir(target)
+		}
+	}
+}
+
+// resolveFluxPath resolves path, which is relative to the unknown root of the
+// repository. It tries dir and its parents, up to the directory that contains
+// .git. Within the input path root, the outermost match wins, because a
+// cluster's directory often repeats the names of top-level directories. It
+// returns "" if there is no match.
+func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
+	path = filepath.Clean(strings.TrimLeft(path, "/"))
+	if !filepath.IsLocal(path) || path == "." {
+		return ""
+	}
+	found := ""
+	for {
+		abs := w.absPath(dir)
+		if info, err := os.Stat(filepath.Join(dir, path)); err == nil && info.IsDir() {
+			found = filepath.Join(dir, path)
+		}
+		_, err := os.Stat(filepath.Join(dir, ".git"))
+		belowRoot := strings.HasPrefix(abs, w.absPath(root)+string(filepath.Separator))
+		if err == nil || filepath.Dir(abs) == abs || found != "" && !belowRoot {
+			return found
+		}
+		dir = filepath.Join(dir, "..")
+	}
+}
+
+// namespacesOfFiles returns, for each file that a kustomization or Flux
+// applies, the namespaces that the file is applied to. An empty namespace means
+// that the file's objects keep their own. As in kustomize, the outermost
+// setting wins.
+func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
+	namespaces := map[string][]string{}
+	visited := map[fluxTarget]bool{}
+	var visit func(path, namespace string)
+	visit = func(path, namespace string) {
+		if visited[fluxTarget{path, namespace}] {
+			return
+		}
+		visited[fluxTarget{path, namespace}] = true
+		if !w.walkedDirs[path] {
+			namespaces[path] = append(namespaces[path], namespace)
+			return
+		}
+		if k := readKustomization(path); k != nil {
+			for _, e := range kustomizationResources(k) {
+				visit(filepath.Join(path, e.scalarText), cmp.Or(namespace, k.stringField("namespace")))
+			}
+			return
+		}
+		entries, _ := os.ReadDir(path) //nolint:errcheck // The walker has reported the error.
+		for _, e := range entries {
+			visit(filepath.Join(path, e.Name()), namespace)
+		}
+	}
+	referenced := map[string]bool{}
+	for app := range w.fluxTargets {
+		referenced[app.dir] = true
+		visit(app.dir, app.namespace)
+	}
+	for _, dir := range w.unbuiltKustomizationDirs {
+		for _, e := range kustomizationResources(readKustomization(dir)) {
+			referenced[w.absPath(filepath.Join(dir, e.scalarText))] = true
+		}
+	}
+	for _, dir := range w.unbuiltKustomizationDirs {
+		if !referenced[w.absPath(dir)] {
+			visit(w.absPath(dir), "")
+		}
+	}
+	for _, list := range namespaces {
+		slices.Sort(list)
+	}
+	return namespaces
+}
+
+// recordUnlistedPolicyFile records a policy file that the kustomization in its
+// directory does not list. The file is still read, because it may be applied by
+// other means.
+func (w *inputFileWalker) recordUnlistedPolicyFile(file string) {
+	if !w.reader.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
+		!hasPolicies(readFileWithinLimit(file)) {
+		return
+	}
+	w.enqueue(func(r *manifestReader) {
+		r.recordSkippedInput(SkippedInput{
+			File: file, Impact: ImpactTopology,
+			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
+		}, []byte(filepath.Base(file)))
+	})
+}
+
+// withNamespace returns a copy of the object n, moved to the namespace that a
+// kustomization sets. As in kustomize, a Namespace object is renamed. If
+// namespace is empty, n is returned unchanged.
+func withNamespace(n *documentNode, namespace string) *documentNode {
+	field := "namespace"
+	if n.stringField("kind") == "Namespace" {
+		field = "name"
+	}
+	metadata := n.memberValue("metadata")
+	if namespace == "" || metadata == nil || metadata.kind != kindObject {
+		return n
+	}
+	return withMember(n, "metadata",
+		withMember(metadata, field, &documentNode{line: metadata.line, kind: kindString, scalarText: namespace}))
+}
+
+// withMember returns a copy of the object n in which the named member is set to
+// value.
+func withMember(n *documentNode, name string, value *documentNode) *documentNode {
+	out := *n
+	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return m.name == name })
+	out.members = append(out.members, objectMember{name, value.line, value})
+	return &out
+}
+
+// recordSkippedPatches records the patches and replacements of the
+// kustomization k that modify policies as skipped input, because k was not
+// built. It reports whether there are any such patches. For a Flux
+// Kustomization, dir is empty.
+func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
+	if !w.reader.options.SkipUnreadableInput {
+		return false
+	}
+	for _, field := range append([]string{"replacements", "transformers"}, patchFields...) {
+		for _, patch := range k.memberValue(field).elements() {
+			skip := SkippedInput{
+				File: file, Line: patch.line, Impact: ImpactPolicy, kustomizationDir: dir,
+				scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
+				Reason: "is a patch for a policy and was not applied; pass the output of `flux build` instead",
+			}
+			text := patch.toJSON()
+			if path := filepath.Join(dir, patchFile(patch)); dir != "" {
+				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
+					dir + "`, or use --variant " + dir + " if all its resources are local"
+				if data := readFileWithinLimit(path); data != nil {
+					skip.File, skip.Line, text = path, 0, append(text, data...)
+				}
+			}
+			if securityKindPattern.Match(text) && !w.isExcluded(skip.File) {
+				found = true
+				w.enqueue(func(r *manifestReader) { r.recordSkippedInput(skip, text) })
+			}
+		}
+	}
+	return found
+}
+
+// recordUnavailableResources records as skipped input the resources that the
+// unbuilt kustomization k refers to outside the repository. They are treated as
+// possibly containing policies if the caller named dir, or if k patches
+// policies or sets a namespace.
+func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
+	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
+		return
+	}
+	namespace := k.stringField("namespace")
+	for _, e := range slices.Concat(kustomizationResources(k), k.memberValue("helmCharts").elements()) {
+		name := e.scalarText
+		if e.kind == kindObject {
+			name = "the Helm chart " + e.stringField("name")
+		} else if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			continue
+		}
+		skip := SkippedInput{
+			File: file, Line: e.line, scopes: []skippedPolicyScope{{namespace: literalOrEmpty(namespace)}},
+			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
+				dir + "` instead",
+		}
+		if patchesPolicies || namespace != "" || w.reader.inputPaths[filepath.Clean(dir)] {
+			skip.Impact = ImpactUnknown
+		}
+		w.enqueue(func(r *manifestReader) { r.recordSkippedInput(skip, e.toJSON()) })
+	}
+}

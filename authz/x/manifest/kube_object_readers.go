@@ -1,0 +1,311 @@
+package manifest
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// A kindHandler describes a supported Kubernetes kind and reads the body of its
+// objects after the header has been decoded.
+type kindHandler struct {
+	group               string   // API group
+	versions            []string // supported API versions
+	clusterScoped       bool     // objects have no namespace
+	extraTopLevelFields []string // other than metadata, spec and status
+	readObject          func(r *manifestReader, o *kubeObject)
+	// affectsEnforcement is true if objects of this kind determine where
+	// policies are enforced, and false if they only describe pods.
+	affectsEnforcement bool
+}
+
+// isRelevantToPolicies reports whether o contributes to the Set. Of all
+// ConfigMaps, only istiod's does.
+func (o *kubeObject) isRelevantToPolicies() bool {
+	return o.Kind != "ConfigMap" || isMeshConfigMap(o.Metadata.Name)
+}
+
+// newKindHandlers returns the handlers for the kinds that affect authorization,
+// keyed by kind. All other kinds are ignored.
+func newKindHandlers() map[string]kindHandler {
+	pods := func(r *manifestReader, o *kubeObject) { r.readWorkload(o) }
+	return map[string]kindHandler{
+		"AuthorizationPolicy": {
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readPolicy, true,
+		},
+		"RequestAuthentication": {
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readAuthentication, true,
+		},
+		"Namespace": {"", []string{"v1"}, true, nil, (*manifestReader).readNamespace, true},
+		"Service":   {"", []string{"v1"}, false, nil, (*manifestReader).readService, true},
+		"ServiceEntry": {
+			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil,
+			(*manifestReader).readServiceEntry, true,
+		},
+		"Gateway": {
+			"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readGateway, true,
+		},
+		"Pod":         {"", []string{"v1"}, false, nil, pods, false},
+		"Deployment":  {"apps", []string{"v1"}, false, nil, pods, false},
+		"ReplicaSet":  {"apps", []string{"v1"}, false, nil, pods, false},
+		"StatefulSet": {"apps", []string{"v1"}, false, nil, pods, false},
+		"DaemonSet":   {"apps", []string{"v1"}, false, nil, pods, false},
+		"Job":         {"batch", []string{"v1"}, false, nil, pods, false},
+		"CronJob":     {"batch", []string{"v1"}, false, nil, pods, false},
+		"ConfigMap": {
+			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"},
+			(*manifestReader).readConfigMap, true,
+		},
+		"IstioOperator": {
+			"install.istio.io", []string{"v1alpha1"}, false, nil, (*manifestReader).readInstallConfig, true,
+		},
+		"Istio": {
+			"sailoperator.io", []string{"v1", "v1alpha1"}, true, nil, (*manifestReader).readInstallConfig, true,
+		},
+		"HelmRelease": {
+			"helm.toolkit.fluxcd.io", []string{"v2", "v2beta1", "v2beta2"}, false, nil,
+			(*manifestReader).readInstallConfig, true,
+		},
+		"Application": {
+			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"},
+			(*manifestReader).readInstallConfig, true,
+		},
+	}
+}
+
+// A kubeObject is a Kubernetes object that is being read.
+type kubeObject struct {
+	objectEnvelope
+	objectDecoder
+	location        SourceLocation
+	node            *documentNode
+	firstDefinition *objectDefinition // earlier object with the same name
+}
+
+// String returns the kind, namespace and name of o for use in messages.
+func (o *kubeObject) String() string {
+	name := o.Metadata.Name
+	if o.Metadata.Namespace != "" && name != "" {
+		name = o.Metadata.Namespace + "/" + name
+	}
+	return strings.TrimSpace(o.Kind + " " + name)
+}
+
+func (r *manifestReader) originOf(o *kubeObject) objectOrigin {
+	return objectOrigin{o.location, r.currentObjectSpan, r.reparser, r.findProvenance(o)}
+}
+
+// readObject reads the Kubernetes object n. The parameters kind and version are
+// the defaults for an item of a typed list that omits them.
+func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, version string) {
+	n = withNamespace(n, r.namespaceOverride)
+	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.fieldCache}, location: at, node: n}
+	o.Kind, o.APIVersion = kind, version
+	if !isPolicyKind(kind) {
+		defer r.deferObjectErrors(len(r.errors), n)
+	}
+	if k := n.stringField("kind"); k != "" {
+		o.Kind = k
+	}
+	if v := n.stringField("apiVersion"); v != "" {
+		o.APIVersion = v
+	}
+	h, known := r.handlerOf(o)
+	if !known {
+		r.collectErrors(at, o.readNameAndDescribe(n), &o.objectDecoder)
+		return
+	}
+	rest := *n
+	rest.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
+		return slices.Contains(h.extraTopLevelFields, m.name)
+	})
+	o.decode("", &rest, &o.objectEnvelope)
+	switch {
+	case o.Kind == "IstioOperator": // istioctl install needs no metadata
+	case o.Metadata.Name == "" && len(o.errs) == 0:
+		o.objectDecoder.addErrorAt("metadata", "name is missing")
+	case h.clusterScoped:
+		o.Metadata.Namespace = ""
+	case o.Metadata.Namespace == "":
+		o.Metadata.Namespace = r.options.Namespace
+		r.recordMissingNamespace(o)
+	}
+	if o.Metadata.Name != "" && o.isRelevantToPolicies() {
+		key := o.String()
+		if first, ok := r.firstDefinitions[key]; ok {
+			o.firstDefinition = &first
+		} else {
+			r.firstDefinitions[key] = objectDefinition{o.location, r.resultSet.nextIndexForKind(o.Kind)}
+		}
+	}
+	if isPolicyKind(o.Kind) {
+		before := len(o.errs)
+		o.reportPlaceholders("metadata.name", n.memberValue("metadata").memberValue("name"))
+		o.reportPlaceholders("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
+		o.reportPlaceholders("spec", o.Spec)
+		if r.maySkipCurrentFile() && len(o.errs) > before {
+			r.skipPolicy(o, o.errs[before].Problem)
+			delete(r.firstDefinitions, o.String())
+			return
+		}
+	}
+	// Even after errors, to report them all.
+	h.readObject(r, o)
+	// A Job only sends requests, so no policy depends on it.
+	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) {
+		r.recordOmittedInput(at, o.String(), "is invalid: "+o.errs[0].Problem)
+		return
+	}
+	r.collectErrors(at, o.String(), &o.objectDecoder)
+}
+
+// recordMissingNamespace records that o does not specify a namespace, unless
+// the caller provided one in Options.Namespace.
+func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
+	if r.options.Namespace != defaultNamespace {
+		return
+	}
+	r.resultSet.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	if !r.kindHandlers[o.Kind].affectsEnforcement {
+		r.resultSet.objectsWithoutNamespace["Workload/"] = true
+	}
+}
+
+// reportPlaceholders reports the unresolved template placeholders in n. A
+// policy with such a placeholder would refer to a namespace or client that does
+// not exist.
+func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
+	if n.isFreeOfPlaceholders() {
+		return // common case; avoids building paths
+	}
+	if n.kind == kindString && placeholderPattern.MatchString(n.scalarText) {
+		o.objectDecoder.addErrorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
+			placeholderPattern.FindString(n.scalarText))
+	}
+	for i := range n.members {
+		o.reportPlaceholders(path+"."+n.members[i].name, n.members[i].value)
+	}
+	for i, item := range n.listItems {
+		o.reportPlaceholders(listItemPath(path, i), item)
+	}
+}
+
+// isFreeOfPlaceholders reports whether no string in n contains a template
+// placeholder.
+func (n *documentNode) isFreeOfPlaceholders() bool {
+	return n == nil ||
+		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
+			!placeholderPattern.MatchString(n.scalarText)) &&
+			!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) &&
+			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
+}
+
+func isPolicyKind(kind string) bool {
+	return kind == "AuthorizationPolicy" || kind == "RequestAuthentication"
+}
+
+// isSecurityKind reports whether kind belongs to the API group
+// security.istio.io.
+func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
+
+func (o *kubeObject) readNameAndDescribe(n *documentNode) string {
+	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
+		n.memberValue("metadata").stringField("namespace")
+	return o.String()
+}
+
+// handlerOf returns the handler for o's kind, or false if o is not read as one
+// of the supported kinds. A supported kind with a misspelled name or an
+// unsupported version is reported as an error instead of being ignored.
+func (r *manifestReader) handlerOf(o *kubeObject) (kindHandler, bool) {
+	group, version, ok := strings.Cut(o.APIVersion, "/")
+	if !ok {
+		group, version = "", o.APIVersion
+	}
+	h, known := r.kindHandlers[o.Kind]
+	foreignGroup := group != "" && !strings.Contains(group, "istio") &&
+		// Such as Linkerd's policy.linkerd.io.
+		SuggestName(group, []string{"security.istio.io"}) == ""
+	switch {
+	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
+		r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "is not needed by this command")
+		return h, false
+	case known && h.group == group && slices.Contains(h.versions, version):
+		return h, true
+	case known && h.group == group || !foreignGroup && isPolicyKind(o.Kind):
+		o.objectDecoder.addErrorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind,
+			h.apiVersions())
+		return h, false
+	case group == "security.istio.io" && o.Kind != "PeerAuthentication":
+		o.objectDecoder.addErrorAt("kind",
+			"unknown kind %q in %s; expected AuthorizationPolicy, RequestAuthentication or "+
+				"PeerAuthentication", o.Kind, group)
+		return h, false
+	}
+	for kind, meant := range r.kindHandlers {
+		if meant.group == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
+			o.objectDecoder.addErrorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
+			return h, false
+		}
+	}
+	if group == "security.istio.io" { // Only PeerAuthentication gets here.
+		r.readPeerAuthentication(o.location, o.node)
+		return h, false
+	}
+	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
+		read(r, o.location, o.node)
+	}
+	r.recordIgnoredInput(o.location, o.readNameAndDescribe(o.node), "does not affect authorization")
+	return h, false
+}
+
+func (h kindHandler) apiVersions() string {
+	var all []string
+	for _, v := range h.versions {
+		all = append(all, strings.TrimPrefix(h.group+"/"+v, "/"))
+	}
+	return strings.Join(all, ", ")
+}
+
+func (r *manifestReader) readPolicy(o *kubeObject) {
+	spec := cachedSpec(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{},
+		func(into *securityv1beta1.AuthorizationPolicy) bool {
+			o.decodeProto("spec", o.Spec, into, false)
+			return len(o.errs) == 0
+		})
+	p := istio.Policy{
+		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
+	}
+	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.resultSet.Policies[first].Policy, &p) }) {
+		r.resultSet.Policies = append(r.resultSet.Policies, Policy{Policy: p, objectOrigin: r.originOf(o)})
+	}
+}
+
+func (r *manifestReader) readAuthentication(o *kubeObject) {
+	spec := &securityv1beta1.RequestAuthentication{}
+	o.decodeProto("spec", o.Spec, spec, false)
+	if !r.checkDuplicate(o, func(first int) bool {
+		return proto.Equal(r.resultSet.Authentications[first].Spec, spec)
+	}) {
+		r.resultSet.Authentications = append(r.resultSet.Authentications, RequestAuthentication{
+			RequestAuthentication: istio.RequestAuthentication{
+				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
+			}, objectOrigin: r.originOf(o),
+		})
+	}
+}
+
+// decodeSpec decodes the spec of a kind that has no protobuf message, and
+// reports whether it succeeded.
+func (o *kubeObject) decodeSpec(into any) bool {
+	if o.Spec == nil {
+		return true
+	}
+	before := len(o.errs)
+	o.decode("spec", o.Spec, into)
+	return len(o.errs) == before
+}

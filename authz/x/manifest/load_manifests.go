@@ -1,0 +1,585 @@
+package manifest
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Options configures [Load] and [Read].
+type Options struct {
+	// Stdin is read for the path "-".
+	Stdin io.Reader
+	// Namespace is used for objects that do not specify a namespace. As in
+	// kubectl, the default is "default".
+	Namespace string
+	// OnlyKinds, if not empty, lists the kinds to read. Objects of other kinds
+	// are ignored, regardless of their content.
+	OnlyKinds []string
+	// Exclude lists files and directories that Load skips. Each entry is a
+	// path, a base name, or a [path.Match] pattern for either.
+	Exclude []string
+	// Kustomize builds the kustomization in a directory that was passed to
+	// Load. If Kustomize is nil or returns an error, the directory's files are
+	// read unmodified.
+	Kustomize func(folder string) ([]byte, error)
+	// SkipUnreadableInput makes Load skip unreadable input that it finds in
+	// directories, even if that input could change a decision. Such input is
+	// listed in [Set.SkippedInputs], which the caller must report. If
+	// SkipUnreadableInput is false, it is an error. SkipUnreadableInput also
+	// makes Load follow the paths of Flux Kustomizations.
+	SkipUnreadableInput bool
+	// BuildOverlays makes [LoadVariants] build each kustomization in a
+	// subdirectory that patches policies, and return it as an additional
+	// variant.
+	BuildOverlays bool
+	// Cache, if non-nil, keeps parsed input for later calls. It must not be
+	// used by concurrent calls.
+	Cache *ParseCache
+}
+
+// maxInputBytes limits the total size of all input files. The limit exceeds the
+// size of any real mesh, and the parsed input still fits in a few gigabytes.
+const maxInputBytes = 256 << 20
+
+const msgInputTooLarge = "the input exceeds 256 MB: specify only the relevant files or directories"
+
+// A SourceFile is the content of one input file.
+type SourceFile struct {
+	Name string // used in messages
+	Data []byte // retained; must not be modified
+	// FromDirectory indicates that the file was found in a directory and not
+	// named explicitly, so it may be unrelated to policies.
+	FromDirectory bool
+}
+
+// Load reads the given files and directories, and standard input for the path
+// "-". If it returns an error, the error has type [Errors] and lists all
+// problems.
+func Load(paths []string, o Options) (*Set, error) {
+	w := inputFileWalker{
+		parseQueue: parseQueue{reader: newManifestReader(o)}, visitedRealDirs: map[string]bool{},
+		patchFiles:      map[string]bool{},
+		excludePatterns: o.Exclude, matchedExcludes: map[string]bool{}, runKustomize: o.Kustomize,
+	}
+	w.walkedDirs, w.knownFiles, w.fluxTargets = map[string]bool{}, map[string]bool{}, map[fluxTarget]bool{}
+	var err error
+	if w.workDir, err = os.Getwd(); err != nil {
+		return nil, Errors{{SourceLocation: SourceLocation{File: "."}, Problem: errorWithoutPath(err)}}
+	}
+	w.reader.inputPaths = map[string]bool{}
+	for _, path := range paths {
+		w.reader.inputPaths[filepath.Clean(path)] = true
+	}
+	for _, path := range paths {
+		w.walkPath(path, o.Stdin)
+	}
+	set, err := w.finish()
+	if set != nil {
+		set.MatchedExcludes = slices.Sorted(maps.Keys(w.matchedExcludes))
+	}
+	return set, err
+}
+
+// Read is like [Load] but reads sources that are already in memory.
+func Read(sources []SourceFile, o Options) (*Set, error) {
+	q := parseQueue{reader: newManifestReader(o)}
+	for _, s := range sources {
+		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FromDirectory)
+	}
+	return q.finish()
+}
+
+// An inputFileWalker finds the input files under the paths passed to Load.
+type inputFileWalker struct {
+	parseQueue
+	// visitedRealDirs holds the visited directories with symbolic links
+	// resolved, to detect cycles.
+	visitedRealDirs map[string]bool
+	fileCount       int   // files found so far
+	totalBytes      int64 // size of the input so far
+
+	foundFiles      []foundFile     // under the current input path
+	patchFiles      map[string]bool // listed as patches in kustomizations
+	excludePatterns []string
+	matchedExcludes map[string]bool // patterns that matched something
+
+	runKustomize func(folder string) ([]byte, error)
+
+	workDir                  string
+	walkedDirs, knownFiles   map[string]bool     // keyed by absolute path
+	unbuiltKustomizationDirs []string            // directories that were not built
+	fluxTargets              map[fluxTarget]bool // applied by Flux Kustomizations
+}
+
+// A foundFile is a file that is read only after all kustomizations under the
+// input path are known, because any of them may list it as a patch.
+type foundFile struct {
+	name string
+	size int64
+}
+
+// isExcluded reports whether the named file or directory matches
+// Options.Exclude, and records the patterns that match.
+func (w *inputFileWalker) isExcluded(name string) bool {
+	out := false
+	for _, pattern := range w.excludePatterns {
+		clean := filepath.Clean(pattern)
+		for _, against := range []string{filepath.Clean(name), filepath.Base(name)} {
+			if is, err := filepath.Match(clean, against); clean == against || err == nil && is {
+				w.matchedExcludes[pattern], out = true, true
+			}
+		}
+	}
+	return out
+}
+
+func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
+	if path == "-" {
+		if stdin == nil {
+			w.enqueueError(path, "standard input is not available")
+			return
+		}
+		data, err := io.ReadAll(io.LimitReader(stdin, maxInputBytes-w.totalBytes+1))
+		if err != nil {
+			w.enqueueError("standard input", err.Error())
+			return
+		}
+		if !w.reserveInputBytes("standard input", int64(len(data))) {
+			return
+		}
+		w.enqueueSource(func() (SourceFile, error) {
+			return SourceFile{Name: "standard input", Data: data}, nil
+		}, false)
+		return
+	}
+	info, err := os.Stat(path)
+	switch {
+	case err != nil:
+		w.enqueueError(path, errorWithoutPath(err))
+	case info.IsDir() && w.buildKustomization(path, path, ""):
+		w.readFoundFiles(path)
+	case info.IsDir():
+		found := w.fileCount
+		w.walkDir(path)
+		w.readFoundFiles(path)
+		if w.fileCount == found {
+			if readKustomization(path) != nil {
+				w.enqueueError(path,
+					"the kustomization has only external resources and was not built; use `kubectl kustomize "+path+
+						" | waypoint authz … -f -`")
+				return
+			}
+			w.enqueueError(path, "no manifests found (*.yaml, *.yml, *.json)")
+		}
+	case w.reserveInputBytes(path, info.Size()):
+		w.readFile(path, false)
+		w.followFluxKustomizations(filepath.Dir(path), path, filepath.Dir(path), readFileWithinLimit(path))
+		w.readFoundFiles(filepath.Dir(path))
+	}
+}
+
+// addFoundFile adds a file to the list that readFoundFiles reads, unless the
+// file is already known.
+func (w *inputFileWalker) addFoundFile(name string, size int64) {
+	if w.fileCount++; !w.knownFiles[w.absPath(name)] {
+		w.knownFiles[w.absPath(name)] = true
+		w.foundFiles = append(w.foundFiles, foundFile{name, size})
+	}
+}
+
+// readFoundFiles reads the files that were found under root and the files that
+// they refer to. Each file is read once for each namespace that it is applied
+// to.
+func (w *inputFileWalker) readFoundFiles(root string) {
+	var applied map[string][]string
+	if w.reader.options.SkipUnreadableInput {
+		w.followReferences(root)
+		applied = w.namespacesOfFiles()
+	}
+	for _, f := range w.foundFiles {
+		if w.patchFiles[filepath.Clean(f.name)] {
+			w.enqueue(func(r *manifestReader) {
+				r.recordOmittedInput(SourceLocation{File: f.name}, "file", "is a kustomize patch")
+			})
+			continue
+		}
+		namespaces := applied[w.absPath(f.name)]
+		if namespaces == nil {
+			namespaces = []string{""}
+			w.recordUnlistedPolicyFile(f.name)
+		}
+		for _, namespace := range namespaces {
+			if w.reserveInputBytes(f.name, f.size) {
+				w.enqueue(func(r *manifestReader) { r.namespaceOverride = namespace })
+				w.readFile(f.name, true)
+			}
+		}
+	}
+	w.enqueue(func(r *manifestReader) { r.namespaceOverride = "" })
+	w.foundFiles, w.unbuiltKustomizationDirs = nil, nil
+}
+
+// reserveInputBytes adds the size of file to the input total before the file is
+// read. It returns false if the total exceeds maxInputBytes, and reports an
+// error the first time that happens.
+func (w *inputFileWalker) reserveInputBytes(file string, size int64) bool {
+	before := w.totalBytes
+	w.totalBytes += size
+	if w.totalBytes > maxInputBytes && before <= maxInputBytes {
+		w.enqueueError(file, msgInputTooLarge)
+	}
+	return w.totalBytes <= maxInputBytes
+}
+
+func (w *inputFileWalker) walkDir(path string) {
+	real, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		w.enqueueError(path, errorWithoutPath(err))
+		return
+	}
+	if w.visitedRealDirs[real] {
+		return
+	}
+	w.visitedRealDirs[real], w.walkedDirs[w.absPath(path)] = true, true
+	entries, err := os.ReadDir(path) // sorted by name
+	if err != nil {
+		w.enqueueError(path, errorWithoutPath(err))
+		return
+	}
+	w.inspectKustomization(path)
+	for _, e := range entries {
+		name := filepath.Join(path, e.Name())
+		if strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		if w.isExcluded(name) {
+			w.fileCount++
+			w.enqueue(func(r *manifestReader) {
+				r.recordIgnoredInput(SourceLocation{File: name}, "file or directory", "is excluded")
+			})
+			continue
+		}
+		info, err := os.Stat(name) // follows symbolic links
+		switch {
+		case err != nil && e.Type()&os.ModeSymlink != 0 && !isManifest(name):
+			w.enqueue(func(r *manifestReader) {
+				r.recordIgnoredInput(SourceLocation{File: name}, "link", "is a broken symbolic link")
+			})
+		case err != nil:
+			w.enqueueError(name, errorWithoutPath(err))
+		case info.IsDir():
+			w.walkDir(name)
+		case isManifest(name):
+			w.addFoundFile(name, info.Size())
+		case w.reader.options.SkipUnreadableInput && isTemplateFile(name) &&
+			hasPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
+			w.fileCount++
+			w.enqueue(func(r *manifestReader) { r.skipFile(name, readFileWithinLimit(name), reasonGeneratedPolicies) })
+		default:
+			w.enqueue(func(r *manifestReader) {
+				r.recordIgnoredInput(SourceLocation{File: name}, "file",
+					"does not have a .yaml, .yml or .json extension")
+			})
+		}
+	}
+}
+
+func isManifest(name string) bool {
+	if base := filepath.Base(name); base == "kustomization.yaml" || base == "kustomization.yml" {
+		return false
+	}
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
+}
+
+func (w *inputFileWalker) readFile(path string, fromDirectory bool) {
+	w.fileCount++
+	w.enqueueSource(func() (SourceFile, error) {
+		data, err := os.ReadFile(path)
+		return SourceFile{Name: path, Data: data}, err
+	}, fromDirectory)
+}
+
+// errorWithoutPath returns the message of a file system error without its path,
+// which callers already print.
+func errorWithoutPath(err error) string {
+	var pathErr *os.PathError
+	if errors.As(err, &pathErr) {
+		return pathErr.Err.Error()
+	}
+	return err.Error()
+}
+
+// A manifestReader collects the objects from all documents and assembles them
+// into a Set.
+type manifestReader struct {
+	options      Options
+	kindHandlers map[string]kindHandler
+	resultSet    Set
+	errors       Errors
+	// fromDirectory is true if the current file was found in a directory, so it
+	// may be unrelated to policies.
+	fromDirectory      bool
+	firstDefinitions   map[string]objectDefinition // by kind, namespace and name
+	meshConfigLocation SourceLocation
+	// kustomizeSources holds the source files of the kustomization whose output
+	// is being read, if any.
+	kustomizeSources     *kustomizeSources
+	currentObjectSpan    sourceSpan // of the object being read
+	reparser             *sourceReparser
+	invalidObjects       []invalidObject
+	inputPaths           map[string]bool  // paths passed to Load
+	deferredEnvoyConfigs []parsedDocument // Envoy configs found in subdirectories
+	fieldCache           structFieldCache
+
+	// namespaceOverride is the namespace that a kustomization sets for the
+	// current file.
+	namespaceOverride string
+	placeholderValues map[string][]string // possible values of ${...} placeholders
+}
+
+// defaultNamespace is the namespace that kubectl uses by default.
+const defaultNamespace = "default"
+
+func newManifestReader(o Options) *manifestReader {
+	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
+	r := &manifestReader{
+		options: o, kindHandlers: newKindHandlers(), firstDefinitions: map[string]objectDefinition{},
+		reparser:   &sourceReparser{},
+		fieldCache: structFieldCache{},
+	}
+	r.placeholderValues = map[string][]string{}
+	r.resultSet.objectsWithoutNamespace = map[string]bool{}
+	r.resultSet.meshDetails = meshState{
+		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
+		portMappings:       map[portKey]string{},
+		ingressUseWaypoint: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
+		routes: map[istio.Object][]*RewriteRoute{}, routeMatchesByParent: map[string]*[]routeMatch{},
+		gatewayPodLabels: map[istio.Object]labels{}, invalidObjects: map[istio.Object]*Error{},
+	}
+	return r
+}
+
+func (r *manifestReader) addFileError(file, problem string) {
+	r.errors = append(r.errors, &Error{SourceLocation: SourceLocation{File: file}, Problem: problem})
+}
+
+func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason string) {
+	r.resultSet.IgnoredInputs = append(r.resultSet.IgnoredInputs, IgnoredInput{at, subject, reason})
+}
+
+// recordOmittedInput adds input to Set.IgnoredInputs, like recordIgnoredInput,
+// and also counts it in Set.OmittedInputCount. It is used for input in a
+// directory that cannot be read as a manifest, such as the files of other
+// tools.
+func (r *manifestReader) recordOmittedInput(at SourceLocation, subject, reason string) {
+	r.resultSet.OmittedInputCount++
+	r.recordIgnoredInput(at, subject, reason)
+}
+
+func (r *manifestReader) buildSet() (*Set, error) {
+	r.readDeferredEnvoyConfigs()
+	if r.resolveInvalidObjects(); len(r.errors) == 0 {
+		r.savePodAnnotations()
+		r.resolveWaypoints()
+	}
+	if len(r.errors) > 0 {
+		return nil, r.errors
+	}
+	r.finalizeSkippedInputs()
+	return &r.resultSet, nil
+}
+
+// policyKindPattern matches, in unparsed text, the policy kinds, which must
+// never be silently ignored.
+var policyKindPattern = regexp.MustCompile(`\bkind\W{1,4}(AuthorizationPolicy|RequestAuthentication)\b`)
+
+// kindLinePattern captures the kinds of objects in unparsed text.
+var kindLinePattern = regexp.MustCompile(`(?m)^[ "]*kind\W{1,4}(\w+)`)
+
+// yttTemplatePattern matches a ytt template. ytt directives are comments, so a
+// template parses as valid YAML but with the wrong content.
+var yttTemplatePattern = regexp.MustCompile(`(?m)[:-] +#@ [\w.]+[(.]|^ *#@ ?(load\(|(if|for|def)[ /]|(data|overlay)/)`)
+
+// The reasons for skipping a file.
+const (
+	reasonHelmTemplate      = "is a Helm template; pass the output of `helm template` instead"
+	reasonPlaceholders      = "has unresolved placeholders; pass the rendered file instead"
+	reasonGeneratedPolicies = "has policies but is not a .yaml, .yml or .json file; pass the rendered manifests instead"
+	reasonEmbeddedPolicies  = "has policies inside another tool's settings; pass the rendered manifests instead"
+	reasonInvalidYAML       = "is not valid YAML or JSON"
+)
+
+// meshConfigPattern matches unparsed text that may configure istiod.
+var meshConfigPattern = regexp.MustCompile(
+	`(?s)(istiod|IstioOperator|sailoperator).*meshConfig|name\W{1,4}istio\b.*\bmesh"?:|\bmesh"?:.*name\W{1,4}istio\b`)
+
+// handleUnparsableFile handles a file that cannot be parsed. It returns true if
+// it skipped or rejected the file, and false if the caller must report the
+// syntax errors.
+func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
+	template := bytes.Contains(data, []byte("{{"))
+	places := func(m [][]byte) bool { return r.kindHandlers[string(m[1])].affectsEnforcement }
+	switch {
+	case template && r.maySkipCurrentFile():
+		r.skipFile(file, data, reasonHelmTemplate)
+	case r.maySkipCurrentFile() && hasPolicies(data) && placeholderPattern.Match(data):
+		r.skipFile(file, data, reasonPlaceholders)
+	case hasPolicies(data) || !r.fromDirectory:
+		if template {
+			r.addFileError(file, reasonHelmTemplate)
+		}
+		return template
+	case template:
+		r.recordOmittedInput(SourceLocation{File: file}, "file", reasonHelmTemplate)
+	case meshConfigPattern.Match(data),
+		!r.maySkipCurrentFile() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
+		return false
+	case r.maySkipCurrentFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
+		r.recordOmittedInput(SourceLocation{File: file}, "file", reasonInvalidYAML)
+		r.recordSkippedInput(SkippedInput{
+			File: file, Impact: ImpactUnknown, Reason: "has a Flux Kustomization but " + reasonInvalidYAML,
+		}, data)
+	default:
+		r.skipFile(file, data, reasonInvalidYAML)
+	}
+	return true
+}
+
+// newJSONError converts an error from parsing the JSON file to an [Error] with
+// a line number.
+func newJSONError(file string, err error) *Error {
+	e := &Error{SourceLocation: SourceLocation{File: file, DocumentNumber: 1}, Problem: err.Error()}
+	if p := (*jsonError)(nil); errors.As(err, &p) {
+		e.Line = p.line
+	}
+	return e
+}
+
+// readDocument reads one document, which can be a Kubernetes object, a list of
+// objects, an Envoy configuration or a MeshConfig.
+func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
+	kind := n.stringField("kind")
+	switch {
+	case isEnvoyConfig(n) && r.maySkipCurrentFile() && !r.inputPaths[filepath.Dir(at.File)]:
+		r.deferredEnvoyConfigs = append(r.deferredEnvoyConfigs, parsedDocument{location: at, documentNode: n})
+	case isEnvoyConfig(n):
+		r.readEnvoyConfig(at, n)
+	case r.fromDirectory && isNonIstiodChartValues(at.File, n):
+		r.recordOmittedInput(at, "document", "has the values of a chart that does not install istiod")
+	case r.fromDirectory && r.isOtherToolConfig(n, kind):
+		if text := n.toJSON(); r.maySkipCurrentFile() && embeddedPolicyPattern.Match(text) && hasPolicies(text) {
+			r.recordSkippedInput(SkippedInput{
+				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonEmbeddedPolicies,
+			}, text)
+		}
+		r.recordOmittedInput(at, "document", "is not a Kubernetes resource")
+	case r.fromDirectory && isPatchFragment(n, kind),
+		kind == "Gateway" && n.memberValue("spec") == nil && isPatchFragment(n, kind):
+		r.recordOmittedInput(at, "document", "is a patch for a "+kind)
+		if isSecurityKind(kind) {
+			r.recordSkippedInput(SkippedInput{
+				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: "is a patch for a policy",
+			}, n.toJSON())
+		}
+	case n.kind != kindObject:
+		r.errors = append(r.errors,
+			&Error{SourceLocation: at, Problem: n.kind.String() + " is not a manifest; expected an " +
+				"object with apiVersion and kind"})
+	case strings.HasSuffix(kind, "List") && n.memberValue("items") != nil:
+		r.readList(at, n, kind)
+	case n.memberValue("cases") != nil && kind == "":
+		r.recordIgnoredInput(at, "document", "contains test cases")
+	case kind == "" && n.memberValue("apiVersion") == nil && isMeshConfig(n):
+		p := &objectDecoder{root: n}
+		r.readMeshConfig(p, "", n, at)
+		r.collectErrors(at, "MeshConfig", p)
+	case kind != "" && n.memberValue("apiVersion") == nil && r.fromDirectory && !isPolicyKind(kind):
+		r.recordOmittedInput(at, kind, "has no apiVersion, so it cannot be applied")
+	case kind != "" && n.memberValue("apiVersion") == nil:
+		r.errors = append(r.errors, &Error{SourceLocation: at, Object: kind, Problem: "apiVersion is missing"})
+	case kind == "":
+		defer r.deferObjectErrors(len(r.errors), n)
+		r.errors = append(r.errors,
+			&Error{SourceLocation: at, Problem: "unrecognized document: expected a Kubernetes " +
+				"resource (with apiVersion and kind), an Envoy config_dump, a list of listeners or a MeshConfig"})
+	default:
+		r.readObject(at, n, "", "")
+	}
+}
+
+// isOtherToolConfig reports whether the document n holds the settings of
+// another tool. It returns false for a Kubernetes object that only lacks a line
+// such as its kind, because that error must be reported to the author.
+func (r *manifestReader) isOtherToolConfig(n *documentNode, kind string) bool {
+	if n.kind != kindObject {
+		return true
+	}
+	_, read := r.kindHandlers[kind]
+	meta, spec := n.memberValue("metadata") != nil, n.memberValue("spec") != nil
+	if n.memberValue("apiVersion") != nil { // Chart.yaml has an apiVersion too
+		return kind == "" && !meta && !spec
+	}
+	return !read && (!meta || !spec) && n.memberValue("cases") == nil && !hasMostlyMeshConfigFields(n)
+}
+
+// isPatchFragment reports whether n is a fragment that kustomize merges into an
+// object. A fragment either has a $patch directive or lacks a field that the
+// API server requires.
+func isPatchFragment(n *documentNode, kind string) bool {
+	template := slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"}, kind)
+	gateway := kind == "Gateway" && strings.HasPrefix(n.stringField("apiVersion"), gatewayGroup+"/") &&
+		n.memberValue("spec").memberValue("gatewayClassName") == nil
+	return n.memberValue("$patch") != nil || gateway || template && n.memberValue("spec").memberValue("selector") == nil
+}
+
+// readList reads the items of a List. The items of a typed list may omit kind
+// and apiVersion.
+func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind string) {
+	item, version := strings.TrimSuffix(kind, "List"), n.stringField("apiVersion")
+	if item == "" {
+		version = ""
+	}
+	items := n.memberValue("items")
+	if items.kind != kindList {
+		r.errors = append(r.errors, &Error{
+			SourceLocation: at, Object: kind, FieldPath: "items", Problem: "expected a list, got " + items.describe(),
+		})
+		return
+	}
+	for i, one := range items.listItems {
+		place := at
+		r.currentObjectSpan.itemNumber = i + 1
+		place.Line = one.line
+		if one.kind != kindObject {
+			r.errors = append(r.errors, &Error{
+				SourceLocation: place, Object: kind, FieldPath: fmt.Sprintf("items[%d]", i),
+				Problem: "expected an object, got " + one.describe(),
+			})
+			continue
+		}
+		r.readObject(place, one, item, version)
+	}
+}
+
+// collectErrors adds the errors of the decoder p to r.errors. It sets their
+// file and document from the location at, and their object name from the
+// argument object.
+func (r *manifestReader) collectErrors(at SourceLocation, object string, p *objectDecoder) {
+	for _, e := range p.errs {
+		e.File, e.DocumentNumber, e.Object = at.File, at.DocumentNumber, object
+		e.Line = cmp.Or(e.Line, at.Line)
+		r.errors = append(r.errors, e)
+	}
+}

@@ -1,0 +1,385 @@
+package manifest
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	networkingv1 "istio.io/api/networking/v1alpha3"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Labels that determine which proxies serve a Service or workload.
+const (
+	labelUseWaypoint        = "istio.io/use-waypoint"
+	labelUseWaypointNS      = "istio.io/use-waypoint-namespace"
+	labelWaypointFor        = "istio.io/waypoint-for"
+	labelDataplaneMode      = "istio.io/dataplane-mode"
+	labelInjection          = "istio-injection"
+	labelRevision           = "istio.io/rev"
+	labelInject             = "sidecar.istio.io/inject" // also an annotation
+	labelTemplateHash       = "pod-template-hash"
+	labelIngressUseWaypoint = "istio.io/ingress-use-waypoint"
+)
+
+type labels = map[string]string
+
+// A meshState holds the mesh resources until the labels of all namespaces are
+// known, since a Namespace may appear later in the input. It also keeps the
+// details for which istio.Mesh has no fields.
+type meshState struct {
+	namespaceLabels       map[string]labels
+	conflictingNamespaces map[string]bool // defined with different labels
+	services              []parsedService
+	workloads             []parsedWorkload
+	portMappings          map[portKey]string
+	// ingressUseWaypoint holds the value of the istio.io/ingress-use-waypoint
+	// label of each Service that has it.
+	ingressUseWaypoint      map[istio.Object]string
+	serviceAddresses        map[istio.Object]netip.Addr
+	classicGatewaySelectors []labels                         // pod labels of classic gateways
+	routes                  map[istio.Object][]*RewriteRoute // by destination Service
+	// HTTPRoute matches by parents and hosts.
+	routeMatchesByParent map[string]*[]routeMatch
+	invalidObjects       map[istio.Object]*Error // see Set.InvalidObjects
+	trafficIndex         observedTrafficIndex
+	gatewayPodLabels     map[istio.Object]labels // labels that a Gateway's pods inherit
+}
+
+// A portKey identifies a named container port of a workload or a numbered port
+// of a Service. In meshState.portMappings it maps to a port number or, for a
+// Service, possibly to the name of a container port.
+type portKey struct {
+	owner istio.Object
+	port  string
+}
+
+type parsedService struct {
+	istio.Service
+	location    SourceLocation
+	labels      labels
+	targetPorts map[string]string // by Service port, as written
+}
+
+type parsedWorkload struct {
+	istio.Workload
+	location    SourceLocation
+	annotations labels
+	pod         podSpec
+	hasOwner    bool // has ownerReferences
+}
+
+func (r *manifestReader) readNamespace(o *kubeObject) {
+	if !o.decodeSpec(&namespaceSpec{}) {
+		return
+	}
+	if r.checkNamespaceConsistent(o) {
+		r.resultSet.meshDetails.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
+	}
+}
+
+func (r *manifestReader) readService(o *kubeObject) {
+	var spec serviceSpec
+	if !o.decodeSpec(&spec) {
+		return
+	}
+	s := istio.Service{
+		Object:   istio.Object{Kind: "Service", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
+		Selector: spec.Selector, Headless: spec.ClusterIP == "None",
+	}
+	to := map[string]string{}
+	for _, p := range spec.Ports {
+		if p.Protocol == "UDP" { // mesh proxies do not handle UDP
+			continue
+		}
+		name, _, _ := strings.Cut(p.Name, "-")
+		if strings.HasPrefix(p.Name, "grpc-web") {
+			name = "grpc-web"
+		}
+		s.Ports = append(s.Ports, istio.Port{Number: p.Port, HTTP: isHTTPPort(cmp.Or(p.AppProtocol, name), p.Port)})
+		if p.TargetPort != nil && p.TargetPort.scalarText != "" {
+			to[strconv.Itoa(int(p.Port))] = p.TargetPort.scalarText
+		}
+	}
+	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
+		r.resultSet.meshDetails.serviceAddresses[s.Object] = ip
+	}
+	r.resultSet.meshDetails.services = append(r.resultSet.meshDetails.services,
+		parsedService{s, o.location, o.Metadata.Labels, to})
+}
+
+func (r *manifestReader) readServiceEntry(o *kubeObject) {
+	spec := &networkingv1.ServiceEntry{}
+	before := len(o.errs)
+	if o.decodeProto("spec", o.Spec, spec, false); len(o.errs) > before {
+		return
+	}
+	s := istio.Service{
+		Object: istio.Object{
+			Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name,
+		},
+		Selector: spec.GetWorkloadSelector().GetLabels(),
+	}
+	r.resultSet.meshDetails.trafficIndex.addServiceEntryHosts(s.Object, spec.GetHosts())
+	for _, a := range spec.GetAddresses() {
+		// Otherwise it is a CIDR range.
+		if ip, err := netip.ParseAddr(a); err == nil && !r.resultSet.meshDetails.serviceAddresses[s.Object].IsValid() {
+			r.resultSet.meshDetails.serviceAddresses[s.Object] = ip
+		}
+	}
+	to := map[string]string{}
+	for _, p := range spec.GetPorts() {
+		number := uint16(p.GetNumber()) // an out-of-range port matches no request
+		s.Ports = append(s.Ports, istio.Port{Number: number, HTTP: isHTTPPort(p.GetProtocol(), number)})
+		if p.GetTargetPort() != 0 {
+			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
+		}
+	}
+	r.resultSet.meshDetails.services = append(r.resultSet.meshDetails.services,
+		parsedService{s, o.location, o.Metadata.Labels, to})
+}
+
+// isHTTPPort reports whether Istio's protocol selection treats a port as HTTP.
+// A port with an undeclared protocol is sniffed and counts as HTTP, except for
+// the well-known ports of server-first protocols.
+func isHTTPPort(protocol string, port uint16) bool {
+	switch strings.ToLower(protocol) {
+	case "http", "http2", "grpc", "grpc-web", "kubernetes.io/h2c", "kubernetes.io/ws":
+		return true
+	case "tcp", "tls", "https", "mongo", "redis", "mysql", "udp", "kubernetes.io/wss":
+		return false
+	}
+	return !slices.Contains([]uint16{25, 53, 3306, 27017}, port)
+}
+
+func (r *manifestReader) readGateway(o *kubeObject) {
+	var spec gatewaySpec
+	if !o.decodeSpec(&spec) {
+		return
+	}
+	g := istio.Gateway{
+		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Class: spec.GatewayClassName,
+		For: o.Metadata.Labels[labelWaypointFor],
+	}
+	if !r.checkDuplicate(o, func(first int) bool {
+		return first < len(r.resultSet.Mesh.Gateways) && r.resultSet.Mesh.Gateways[first] == g
+	}) {
+		r.resultSet.Mesh.Gateways = append(r.resultSet.Mesh.Gateways, g)
+		given := o.Metadata.Labels
+		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
+			given = stringMap(own)
+		}
+		r.resultSet.meshDetails.gatewayPodLabels[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
+	}
+}
+
+// readWorkload reads a Pod or a pod controller such as a Deployment.
+func (r *manifestReader) readWorkload(o *kubeObject) {
+	meta, pod := o.Metadata, podSpec{}
+	switch o.Kind {
+	case "Pod":
+		if !o.decodeSpec(&pod) {
+			return
+		}
+		meta.Name = ownerName(&meta)
+	case "CronJob":
+		var spec cronJobSpec
+		if !o.decodeSpec(&spec) {
+			return
+		}
+		t := spec.JobTemplate.Spec.Template
+		meta.Labels, meta.Annotations, pod = t.Metadata.Labels, t.Metadata.Annotations, t.Spec
+	default:
+		var spec workloadSpec
+		if !o.decodeSpec(&spec) {
+			return
+		}
+		meta.Name = ownerName(&meta)
+		meta.Labels, meta.Annotations, pod = spec.Template.Metadata.Labels, spec.Template.Metadata.Annotations,
+			spec.Template.Spec
+	}
+	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
+		r.resultSet.meshDetails.classicGatewaySelectors = append(r.resultSet.meshDetails.classicGatewaySelectors,
+			meta.Labels)
+	}
+	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
+		for _, p := range c.Ports.elements() {
+			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
+				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name},
+					p.memberValue("containerPort").scalarText
+				if other, again := r.resultSet.meshDetails.portMappings[at]; again && other != to {
+					to = "" // ambiguous
+				}
+				r.resultSet.meshDetails.portMappings[at] = to
+			}
+		}
+	}
+	r.resultSet.meshDetails.workloads = append(r.resultSet.meshDetails.workloads, parsedWorkload{
+		istio.Workload{
+			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
+			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
+		}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
+	})
+	r.resultSet.meshDetails.trafficIndex.addPodOrCronJob(o,
+		r.resultSet.meshDetails.workloads[len(r.resultSet.meshDetails.workloads)-1])
+}
+
+// ownerName returns the name of the controller, such as a Deployment or
+// StatefulSet, that owns a pod or ReplicaSet. It returns the object's own name
+// if there is no owner. All pods of one owner are treated as one workload.
+func ownerName(meta *objectMeta) string {
+	if len(meta.OwnerReferences) == 0 {
+		return meta.Name
+	}
+	owner := meta.OwnerReferences[0]
+	if hash := meta.Labels[labelTemplateHash]; owner.Kind == "ReplicaSet" && hash != "" {
+		return strings.TrimSuffix(owner.Name, "-"+hash)
+	}
+	return owner.Name
+}
+
+// resolveWaypoints determines the waypoint of each Service and workload. It is
+// called after all namespaces have been read.
+func (r *manifestReader) resolveWaypoints() {
+	m := &r.resultSet.Mesh
+	m.RootNamespace = r.resultSet.RootNamespace()
+	// An input with Namespaces, Services and Gateways is assumed to describe
+	// the whole mesh. Any other input is partial.
+	m.Partial = len(r.resultSet.meshDetails.namespaceLabels) == 0 || len(r.resultSet.meshDetails.services) == 0 ||
+		len(m.Gateways) == 0 ||
+		len(r.resultSet.InvalidObjects) > 0
+	for name := range r.resultSet.meshDetails.conflictingNamespaces {
+		delete(r.resultSet.meshDetails.namespaceLabels, name)
+	}
+	r.resolveServices()
+	r.resolveWorkloads()
+	r.resultSet.meshDetails.services, r.resultSet.meshDetails.workloads = nil, nil
+}
+
+func workloadObject(namespace, name string) istio.Object {
+	return istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
+}
+
+// PodPort returns the port on the pods of w to which the given Service port
+// routes. It returns 0 if that port is unknown.
+func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
+	to, ok := s.meshDetails.portMappings[portKey{service, strconv.Itoa(int(port))}]
+	if !ok {
+		return port // targetPort defaults to port
+	}
+	if name, ok := s.meshDetails.portMappings[portKey{workloadObject(w.Namespace, w.Name), to}]; ok {
+		to = name
+	}
+	n, err := strconv.ParseUint(to, 10, 16)
+	if err != nil {
+		return 0
+	}
+	return uint16(n)
+}
+
+// ServicePort returns the port of service that routes to podPort, or 0 if the
+// input shows no such port.
+func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
+	svc := s.findService(service)
+	if svc == nil {
+		return 0
+	}
+	for _, port := range svc.Ports {
+		if s.PodPort(service, port.Number, &istio.Workload{}) == podPort {
+			return port.Number
+		}
+	}
+	// The workloads resolve named ports.
+	for _, w := range s.WorkloadsWithLabels(service.Namespace, svc.Selector) {
+		for _, port := range svc.Ports {
+			if s.PodPort(service, port.Number, w) == podPort {
+				return port.Number
+			}
+		}
+	}
+	return 0
+}
+
+// IngressUsesWaypoint reports whether ingress gateways send traffic for service
+// through its waypoint. They do so only if the istio.io/ingress-use-waypoint
+// label on the Service or its Namespace enables it.
+func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
+	value, own := s.meshDetails.ingressUseWaypoint[service]
+	if !own {
+		value = s.meshDetails.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
+	}
+	uses, err := strconv.ParseBool(value)
+	return err == nil && uses
+}
+
+// NamespaceMode returns the data plane mode of the pods in namespace that do
+// not override it.
+func (s *Set) NamespaceMode(namespace string) istio.Mode {
+	return s.meshDetails.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
+}
+
+// NamespaceWaypoint returns the waypoint of the Services in namespace that do
+// not specify their own. The result known is false if the Namespace is not in
+// the input.
+func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known bool) {
+	return s.meshDetails.resolveWaypoint(namespace, nil), s.meshDetails.hasNamespace(namespace)
+}
+
+func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object {
+	from := own
+	if _, ok := own[labelUseWaypoint]; !ok {
+		from = m.namespaceLabels[namespace]
+	}
+	name := from[labelUseWaypoint]
+	if name == "" || name == "none" {
+		return nil
+	}
+	return &istio.Object{
+		Group: "gateway.networking.k8s.io", Kind: "Gateway",
+		Namespace: cmp.Or(from[labelUseWaypointNS], namespace), Name: name,
+	}
+}
+
+// dataplaneMode returns the data plane mode of w. It detects a sidecar from the
+// istio-proxy container or from the labels that the injector uses. A sidecar
+// takes precedence over ambient mode, because ztunnel ignores pods that have
+// one.
+func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
+	ns := m.namespaceLabels[w.Namespace]
+	for _, c := range slices.Concat(w.pod.Containers, w.pod.InitContainers) {
+		if c.Name == "istio-proxy" {
+			return istio.HasSidecar
+		}
+	}
+	if w.pod.HostNetwork {
+		return istio.NotInMesh
+	}
+	inject := cmp.Or(w.Labels[labelInject], w.annotations[labelInject])
+	ambient := cmp.Or(w.Labels[labelDataplaneMode], ns[labelDataplaneMode]) == "ambient"
+	switch {
+	case ns[labelInjection] == "disabled":
+		// The injector is not called, regardless of the pod's labels.
+	case inject == "true", inject != "false" && w.Labels[labelRevision] != "":
+		return istio.HasSidecar
+	case inject != "false" &&
+		(ns[labelInjection] == "enabled" || ns[labelInjection] == "" && ns[labelRevision] != "" && !ambient):
+		return istio.HasSidecar
+	}
+	switch {
+	case ambient:
+		return istio.Ambient
+	case !m.hasNamespace(w.Namespace) && inject != "false" && w.Labels[labelDataplaneMode] == "":
+		return istio.ModeUnknown
+	}
+	return istio.NotInMesh
+}
+
+// hasNamespace reports whether the input defines the Namespace. If it does not,
+// the settings that depend on the Namespace's labels are unknown.
+func (m *meshState) hasNamespace(namespace string) bool {
+	_, ok := m.namespaceLabels[namespace]
+	return ok
+}

@@ -1,0 +1,508 @@
+package manifest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	meshconfig "istio.io/api/mesh/v1alpha1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// TargetOptions selects the waypoint and the filter chain for which requests
+// are evaluated.
+type TargetOptions struct {
+	// TargetName names the target as Service/<namespace>/<name>. The kind can
+	// also be ServiceEntry or Gateway. If TargetName is empty, the input must
+	// have only one possible target.
+	TargetName string
+	// Namespace is used if TargetName does not include a namespace. The default
+	// is "default".
+	Namespace string
+	// Waypoint is the <namespace>/<name> of the Gateway that serves the target.
+	// If it is empty, the waypoint is derived from the input.
+	Waypoint string
+	// TCP selects the filter chain for non-HTTP ports.
+	TCP bool
+	// TrustDomains, if not empty, overrides the trust domains from MeshConfig.
+	// It lists the mesh's own domain followed by its aliases.
+	TrustDomains []string
+	// Version is the istiod version to model. The default is the newest.
+	Version istio.Version
+}
+
+// A Target is the destination for which requests are evaluated, as selected by
+// [TargetOptions].
+type Target struct {
+	istio.Target
+	// Object is the Service, ServiceEntry or Gateway.
+	Object istio.Object
+	// Notes describes the assumptions that were made to resolve the target.
+	Notes []string
+}
+
+const gatewayGroup = "gateway.networking.k8s.io"
+
+// ObjectName formats o as <kind>/<namespace>/<name>, the form used in
+// TargetOptions.TargetName.
+func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/" + o.Name }
+
+// ResolveTarget resolves the target that c selects, including its waypoint and
+// extension providers. If the selection is ambiguous, the error lists the
+// options.
+func (s *Set) ResolveTarget(c TargetOptions) (Target, error) {
+	t := Target{
+		Target: istio.Target{
+			Version: c.Version, RootNamespace: s.RootNamespace(), TCP: c.TCP, TrustDomains: c.TrustDomains,
+		},
+	}
+	if len(t.TrustDomains) == 0 {
+		t.TrustDomains = s.TrustDomains()
+	}
+	var err error
+	if t.Object, err = s.ChooseTarget(c); err != nil {
+		return t, err
+	}
+	if t.Object.Kind == "Gateway" {
+		t.Gateway = istio.Object{Namespace: t.Object.Namespace, Name: t.Object.Name}
+	} else {
+		t.Objects = []istio.Object{t.Object}
+		if t.Gateway, err = s.waypointOf(&t, c.Waypoint); err != nil {
+			return t, err
+		}
+	}
+	t.Notes = append(t.Notes, s.SetExtensionProviders(&t)...)
+	return t, nil
+}
+
+// ChooseTarget returns the object that c.TargetName names or, if that field is
+// empty, the only possible target in the input. If the selection is ambiguous,
+// the error lists the options.
+func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
+	if name := c.TargetName; name != "" {
+		o, err := ParseObjectIn(name, c.Namespace)
+		if err != nil {
+			return o, err
+		}
+		if wrong := s.meshDetails.invalidObjects[o]; wrong != nil && s.findService(o) == nil {
+			return o, wrong
+		}
+		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
+	}
+	all := s.CandidateTargets()
+	switch {
+	case len(all) == 0:
+		return istio.Object{}, s.noTargetError()
+	case len(all) > 1 && !s.haveSamePolicies(all):
+		return istio.Object{}, AmbiguousTargetError(all)
+	}
+	return all[0], s.conflictError(all[0])
+}
+
+// AmbiguousTargetError returns an error that prompts the user to choose one of
+// the given targets.
+func AmbiguousTargetError(all []istio.Object) error {
+	const listed = 30 // about one screen
+	var names []string
+	for _, o := range all[:min(len(all), listed)] {
+		names = append(names, ObjectName(o))
+	}
+	if more := len(all) - listed; more > 0 {
+		names = append(names, fmt.Sprintf("… and %d more", more))
+	}
+	return fmt.Errorf("the input has several possible targets; choose one with --for:\n  %s",
+		strings.Join(names, "\n  "))
+}
+
+// checkServiceExists returns an error if the Service o is not in the input, no
+// policy refers to it, and the input has other Services in its namespace. The
+// name is then probably misspelled, and evaluating it would give a misleading
+// result.
+func (s *Set) checkServiceExists(o istio.Object) error {
+	if o.Kind != "Service" || s.findService(o) != nil || s.IsInTargetRefs(o) {
+		return nil
+	}
+	nearest, least := istio.Object{}, 0
+	for _, other := range s.Mesh.Services {
+		if other.Kind == "Service" && other.Namespace == o.Namespace {
+			if d := editDistance(o.Name, other.Name); nearest.Name == "" || d < least {
+				nearest, least = other.Object, d
+			}
+		}
+	}
+	if nearest.Name == "" {
+		return nil
+	}
+	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.UnbuiltKustomizations) > 0 &&
+		s.findService(read) != nil {
+		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
+			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
+	}
+	if s.HasObjectWithoutNamespace(o.Kind, o.Name) {
+		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
+			"set the default namespace", ObjectName(o), o.Namespace)
+	}
+	return fmt.Errorf("the input has Services in namespace %s, but not %s; did you mean %s?", o.Namespace,
+		ObjectName(o), ObjectName(nearest))
+}
+
+// noTargetError returns an error that explains why the input has no target.
+func (s *Set) noTargetError() error {
+	if len(s.Policies) == 0 {
+		return errors.New("no AuthorizationPolicy found in the input; to evaluate the request anyway, specify a " +
+			"target such as --for Service/default/helloworld")
+	}
+	if err := s.checkTargetKinds(); err != nil {
+		return err
+	}
+	text := "no waypoint enforces these policies because they do not target a Service, ServiceEntry or Gateway:"
+	for i := range s.Policies {
+		p := &s.Policies[i]
+		reason := "has no selector or targetRefs, so it applies to its whole namespace"
+		if p.Spec.GetSelector() != nil {
+			reason = "has a selector"
+		}
+		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.FieldLocation(""), p.Namespace, p.Name, reason)
+	}
+	return errors.New(text + "\nTo enforce a policy at a waypoint, add targetRefs. To evaluate the policies as they " +
+		"are, use --for Service/<namespace>/<name>")
+}
+
+// checkTargetKinds returns an error for the first targetRef whose kind no proxy
+// supports.
+func (s *Set) checkTargetKinds() error {
+	for i := range s.Policies {
+		p := &s.Policies[i]
+		for j, o := range TargetRefs(&p.Policy) {
+			kinds := []string{"Service", "ServiceEntry", "Gateway", "GatewayClass"}
+			if slices.Contains(kinds, o.Kind) {
+				continue
+			}
+			reason := "is not one of " + strings.Join(kinds, ", ")
+			switch near := SuggestName(o.Kind, kinds); {
+			case near != "" && strings.EqualFold(o.Kind, near):
+				reason = "is not a valid kind; kinds are case-sensitive, so use " + near
+			case near != "":
+				reason += "; did you mean " + near + "?"
+			case slices.Contains([]string{
+				"Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob", "Workload",
+			}, o.Kind):
+				reason += "; use a selector to match pods by label"
+			}
+			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s",
+				p.FieldLocation(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
+		}
+	}
+	return nil
+}
+
+// ParseObject parses <kind>/<namespace>/<name>, or kubectl's form <kind>/<name>
+// for an object in the namespace "default".
+func ParseObject(name string) (istio.Object, error) { return ParseObjectIn(name, "") }
+
+// ParseObjectIn is like [ParseObject] but uses namespace as the default
+// namespace.
+func ParseObjectIn(name, namespace string) (istio.Object, error) {
+	parts := strings.Split(name, "/")
+	if len(parts) == 2 {
+		parts = []string{parts[0], cmp.Or(namespace, "default"), parts[1]}
+	}
+	if len(parts) != 3 || slices.Contains(parts, "") {
+		return istio.Object{},
+			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, targetSuggestion(name))
+	}
+	o := istio.Object{Namespace: parts[1], Name: parts[2]}
+	switch strings.ToLower(parts[0]) {
+	case "service", "svc":
+		o.Kind = "Service"
+	case "serviceentry", "se":
+		o.Group, o.Kind = "networking.istio.io", "ServiceEntry"
+	case "gateway", "gtw":
+		o.Group, o.Kind = gatewayGroup, "Gateway"
+	default:
+		return o, fmt.Errorf("invalid target %q: waypoints do not enforce policies for kind %s; use a Service, "+
+			"ServiceEntry or Gateway%s", name, parts[0], targetSuggestion(name))
+	}
+	return o, nil
+}
+
+// targetSuggestion returns a message suffix that suggests a valid target for
+// the invalid name. It interprets name as a Service's namespace and name, its
+// host name, or only its name.
+func targetSuggestion(name string) string {
+	namespace, service := "default", "helloworld"
+	switch parts := strings.Split(name, "/"); {
+	case slices.Contains(parts, "") || strings.EqualFold(parts[0], "GatewayClass"):
+	case len(parts) == 3:
+		namespace, service = parts[1], parts[2]
+	case len(parts) == 2:
+		namespace, service = parts[0], parts[1]
+	case strings.Contains(name, "."):
+		host := strings.Split(name, ".")
+		namespace, service = host[1], host[0]
+	default:
+		namespace, service = "<namespace>", name
+	}
+	return fmt.Sprintf(", such as Service/%s/%s", namespace, service)
+}
+
+// CandidateTargets returns the possible targets, sorted by name. These are the
+// Services and ServiceEntries that policies refer to or that use a waypoint,
+// and the Gateways that policies refer to and that no known Service uses.
+func (s *Set) CandidateTargets() []istio.Object {
+	var out []istio.Object
+	served, known := map[istio.Object]bool{}, map[istio.Object]bool{}
+	add := func(o istio.Object) {
+		if !known[o] {
+			known[o] = true
+			out = append(out, o)
+		}
+	}
+	for _, svc := range s.Mesh.Services {
+		if svc.Waypoint != nil {
+			add(svc.Object)
+			served[*svc.Waypoint] = true
+		}
+	}
+	named := s.referencedTargets()
+	for _, o := range named {
+		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
+			add(o)
+		}
+	}
+	if len(out) == 0 || len(served) > 0 {
+		for _, o := range named {
+			if o.Kind == "Gateway" && !served[o] {
+				add(o)
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b istio.Object) int { return cmp.Compare(ObjectName(a), ObjectName(b)) })
+	return out
+}
+
+// referencedTargets returns the objects that policies list in targetRefs.
+func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
+
+// IsInTargetRefs reports whether any policy lists o in its targetRefs.
+func (s *Set) IsInTargetRefs(o istio.Object) bool {
+	return s.index().policiesByScope[AttachmentScope{Object: o}] != nil
+}
+
+// An AttachmentSpec is the spec of an AuthorizationPolicy or
+// RequestAuthentication, reduced to the fields that select its targets.
+type AttachmentSpec interface {
+	GetSelector() *typev1beta1.WorkloadSelector
+	GetTargetRef() *typev1beta1.PolicyTargetReference
+	GetTargetRefs() []*typev1beta1.PolicyTargetReference
+}
+
+// IsTargetedBy reports whether a policy or RequestAuthentication with the given
+// namespace and spec refers to t or selects t's workload.
+func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
+	all := TargetRefsIn(namespace, spec)
+	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
+		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) &&
+			w.IsSelectedBy(spec.GetSelector())
+	}
+	return slices.ContainsFunc(all, func(o istio.Object) bool {
+		if o.Kind == "GatewayClass" {
+			return t.Workload == nil && namespace == t.RootNamespace && o.Name == istio.WaypointClass
+		}
+		return o == t.Object || o.Kind == "Gateway" && o.Namespace == t.Gateway.Namespace && o.Name == t.Gateway.Name
+	})
+}
+
+// TargetRefs returns the objects that p's targetRefs refer to.
+func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsIn(p.Namespace, p.Spec) }
+
+// TargetRefsIn returns the objects that the targetRefs of spec refer to in
+// namespace. The older targetRef field is used only if targetRefs is empty.
+func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
+	all := spec.GetTargetRefs()
+	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
+		all = []*typev1beta1.PolicyTargetReference{ref}
+	}
+	var out []istio.Object
+	for _, ref := range all {
+		o := istio.Object{Group: ref.GetGroup(), Kind: ref.GetKind(), Namespace: namespace, Name: ref.GetName()}
+		if o.Group == "core" {
+			o.Group = ""
+		}
+		out = append(out, o)
+	}
+	return out
+}
+
+// haveSamePolicies reports whether the same policies apply to each of the given
+// objects, so that any of them can be chosen as the target.
+func (s *Set) haveSamePolicies(all []istio.Object) bool {
+	first := s.applicablePolicyIndexes(all[0])
+	return !slices.ContainsFunc(all, func(o istio.Object) bool {
+		return !slices.Equal(s.applicablePolicyIndexes(o), first)
+	})
+}
+
+// applicablePolicyIndexes returns the indexes of the policies that target o or
+// its waypoint.
+func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
+	indexes := s.index().policiesByScope[AttachmentScope{Object: o}]
+	waypoint := s.knownWaypoint(o)
+	if waypoint == nil {
+		return indexes
+	}
+	indexes = slices.Concat(indexes, s.index().policiesByScope[AttachmentScope{Object: *waypoint}])
+	slices.Sort(indexes)
+	return slices.Compact(indexes)
+}
+
+// Port returns the port of the Service o with the given number. It returns
+// false if the input has no such port.
+func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
+	if svc := s.findService(o); svc != nil {
+		for _, p := range svc.Ports {
+			if p.Number == number {
+				return p, true
+			}
+		}
+	}
+	return istio.Port{}, false
+}
+
+// Ports returns the ports of the Service o, or nil if o is not in the input.
+func (s *Set) Ports(o istio.Object) []istio.Port {
+	if svc := s.findService(o); svc != nil {
+		return svc.Ports
+	}
+	return nil
+}
+
+// ServiceAddress returns the address that clients of o dial: the clusterIP of a
+// Service or the first address of a ServiceEntry. The result is invalid if the
+// input has no address.
+func (s *Set) ServiceAddress(o istio.Object) netip.Addr { return s.meshDetails.serviceAddresses[o] }
+
+// SingleServicePort returns the port number of the Service o if it has exactly
+// one port, and 0 otherwise.
+func (s *Set) SingleServicePort(o istio.Object) uint16 {
+	if svc := s.findService(o); svc != nil && len(svc.Ports) == 1 {
+		return svc.Ports[0].Number
+	}
+	return 0
+}
+
+func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
+	if svc := s.findService(o); svc != nil {
+		return svc.Waypoint
+	}
+	return nil
+}
+
+// waypointOf returns the waypoint that serves t, unless the argument chosen
+// names another one. If the input does not show the waypoint but has only one
+// candidate, it returns that candidate and adds a note to t.
+func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, error) {
+	if waypointOverride != "" {
+		namespace, name, ok := strings.Cut(waypointOverride, "/")
+		if !ok {
+			namespace, name = t.Object.Namespace, waypointOverride
+		}
+		return istio.Object{Namespace: namespace, Name: name}, nil
+	}
+	missing := t.Object.Kind + " " + t.Object.Namespace + "/" + t.Object.Name
+	if svc := s.findService(t.Object); svc != nil {
+		if svc.Waypoint == nil && !svc.WaypointUnknown {
+			t.Notes = append(t.Notes, fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
+				"for it; add this label to the resource or its Namespace: %s",
+				ObjectName(t.Object), labelUseWaypoint))
+			return istio.Object{}, nil
+		}
+		if svc.Waypoint != nil {
+			return istio.Object{Namespace: svc.Waypoint.Namespace, Name: svc.Waypoint.Name}, nil
+		}
+		missing = "Namespace " + svc.Namespace
+	} else if w, _ := s.NamespaceWaypoint(t.Object.Namespace); w != nil {
+		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses its Namespace's waypoint %s/%s, because %s is "+
+			"not in the input; override with --waypoint",
+			ObjectName(t.Object), w.Namespace, w.Name, missing))
+		return istio.Object{Namespace: w.Namespace, Name: w.Name}, nil
+	}
+	all := s.index().waypoints()
+	switch len(all) {
+	case 0:
+		return istio.Object{}, nil // no policy can apply through a waypoint
+	case 1:
+		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses waypoint %s/%s, because %s is not in the input; "+
+			"override with --waypoint",
+			ObjectName(t.Object), all[0].Namespace, all[0].Name, missing))
+		return all[0], nil
+	}
+	const listed = 30 // about one screen
+	var names []string
+	for _, o := range all[:min(len(all), listed)] {
+		names = append(names, o.Namespace+"/"+o.Name)
+	}
+	if more := len(all) - listed; more > 0 {
+		names = append(names, fmt.Sprintf("… and %d more", more))
+	}
+	return istio.Object{}, fmt.Errorf("cannot determine which waypoint %s uses; add its manifest and its Namespace "+
+		"to the input, or choose one with --waypoint:\n  %s",
+		ObjectName(t.Object), strings.Join(names, "\n  "))
+}
+
+// findWaypoints returns the waypoints in the input, and the Gateways of unknown
+// class that policies and RequestAuthentications refer to.
+func (s *Set) findWaypoints() []istio.Object {
+	var all []istio.Object
+	for i := range s.Mesh.Gateways {
+		if w := &s.Mesh.Gateways[i]; w.IsWaypoint() {
+			all = append(all, istio.Object{Namespace: w.Namespace, Name: w.Name})
+		}
+	}
+	named := slices.Clone(s.referencedTargets())
+	for i := range s.Authentications {
+		named = append(named, TargetRefsIn(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
+	}
+	for _, o := range named {
+		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" &&
+			s.Gateway(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
+			all = append(all, at)
+		}
+	}
+	return all
+}
+
+// SetExtensionProviders sets the extension providers of t from MeshConfig. If
+// the input has no MeshConfig, it assumes that the providers used by t's
+// policies exist and returns a note about that assumption.
+func (s *Set) SetExtensionProviders(t *Target) (notes []string) {
+	if s.MeshConfig != nil {
+		t.Target.Providers = s.MeshConfig.GetExtensionProviders()
+		return nil
+	}
+	t.Target.Providers = nil
+	var names []string
+	for _, p := range s.PoliciesFor(&t.Target) {
+		if name := p.Spec.GetProvider().GetName(); name != "" && !slices.Contains(names, name) &&
+			t.IsTargetedBy(p.Namespace, p.Spec) {
+			names = append(names, name)
+			t.Target.Providers = append(t.Target.Providers,
+				&meshconfig.MeshConfig_ExtensionProvider{Name: name,
+					Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
+						EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
+							Service: "unknown.invalid", Port: 9000,
+						},
+					}})
+		}
+	}
+	if len(names) > 0 {
+		notes = append(notes, fmt.Sprintf("the input has no MeshConfig; assuming that the mesh defines the "+
+			"extension provider %s", strings.Join(names, ", ")))
+	}
+	return notes
+}

@@ -1,0 +1,213 @@
+package manifest
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// An objectDecoder strictly decodes the nodes of one object and collects all
+// errors.
+type objectDecoder struct {
+	root       *documentNode
+	errs       []*Error
+	fieldCache structFieldCache
+}
+
+// addErrorAt records an error at the line of the field with the given path.
+func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
+	p.errs = append(p.errs, &Error{
+		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path,
+		Problem: fmt.Sprintf(format, args...),
+	})
+}
+
+func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
+
+// ignoredField is the type of a struct field that is accepted in the input but
+// not read.
+type ignoredField struct{}
+
+// A nodeUnmarshaler decodes itself from a node. Its method returns an error
+// message, or "" on success.
+type nodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
+
+// decode decodes the node n, which is at the given field path, and stores the
+// result in the Go value that the argument into points to. It uses json tags.
+// Fields that the type does not have are errors.
+func (p *objectDecoder) decode(path string, n *documentNode, dest any) {
+	p.decodeValue(path, n, reflect.ValueOf(dest).Elem())
+}
+
+func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Value) {
+	if n.kind == kindNull { // null is treated as absent
+		return
+	}
+	if v.Type() == reflect.TypeFor[ignoredField]() {
+		return
+	}
+	if own, ok := v.Addr().Interface().(nodeUnmarshaler); ok {
+		if problem := own.unmarshalNode(n); problem != "" {
+			p.addErrorAt(path, "%s", problem)
+		}
+		return
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		if v.Type() == reflect.TypeFor[*documentNode]() {
+			v.Set(reflect.ValueOf(n))
+			return
+		}
+		v.Set(reflect.New(v.Type().Elem()))
+		p.decodeValue(path, n, v.Elem())
+	case reflect.Struct:
+		p.decodeStruct(path, n, v)
+	case reflect.Slice:
+		if !p.expectKind(path, n, kindList) {
+			return
+		}
+		for i, item := range n.listItems {
+			e := reflect.New(v.Type().Elem()).Elem()
+			p.decodeValue(listItemPath(path, i), item, e)
+			v.Set(reflect.Append(v, e))
+		}
+	case reflect.Map:
+		if !p.expectKind(path, n, kindObject) {
+			return
+		}
+		v.Set(reflect.MakeMap(v.Type()))
+		for _, m := range n.members {
+			e := reflect.New(v.Type().Elem()).Elem()
+			p.decodeValue(path+"["+m.name+"]", m.value, e)
+			v.SetMapIndex(reflect.ValueOf(m.name), e)
+		}
+	default:
+		p.decodeScalar(path, n, v)
+	}
+}
+
+func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Value) {
+	if !p.expectKind(path, n, kindObject) {
+		return
+	}
+	fields := p.fieldCache.fieldsOf(v.Type())
+	for _, m := range n.members {
+		at := strings.TrimPrefix(path+"."+m.name, ".")
+		if i := slices.IndexFunc(fields, func(f structField) bool { return f.name == m.name }); i < 0 {
+			var known []string
+			for _, f := range fields {
+				known = append(known, f.name)
+			}
+			p.reportUnknownField(at, m.name, known)
+		} else if index := fields[i].index; index != nil {
+			p.decodeValue(at, m.value, v.FieldByIndex(index))
+		}
+	}
+}
+
+// A structField is a member that a decoded object may have.
+type structField struct {
+	name  string
+	index []int // reflect index; nil if the field is ignored
+}
+
+// A structFieldCache caches the fields of struct types, because reading their
+// tags again for every object of a large input is slow. A nil cache caches
+// nothing.
+type structFieldCache map[reflect.Type][]structField
+
+func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
+	out, known := s[t]
+	if known {
+		return out
+	}
+	for i := range t.NumField() {
+		switch f := t.Field(i); {
+		case f.Anonymous:
+			for _, inner := range s.fieldsOf(f.Type) {
+				if inner.index != nil {
+					inner.index = append([]int{i}, inner.index...)
+				}
+				out = append(out, inner)
+			}
+		case f.Tag.Get("json") != "":
+			out = append(out, structField{f.Tag.Get("json"), f.Index})
+		default:
+			for other := range strings.FieldsSeq(f.Tag.Get("others")) {
+				out = append(out, structField{name: other})
+			}
+		}
+	}
+	if s != nil {
+		s[t] = out
+	}
+	return out
+}
+
+// reportUnknownField records an error for an unknown field, with a suggestion
+// if one of the known names is similar.
+func (p *objectDecoder) reportUnknownField(path, name string, known []string) {
+	if near := SuggestName(name, known); near != "" {
+		p.addErrorAt(path, "unknown field; did you mean %s?", near)
+		return
+	}
+	if len(known) <= 12 {
+		p.addErrorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
+		return
+	}
+	p.addErrorAt(path, "unknown field")
+}
+
+func (p *objectDecoder) expectKind(path string, n *documentNode, k nodeKind) bool {
+	if n.kind == k {
+		return true
+	}
+	p.addErrorAt(path, "expected %s, got %s", k, n.describe())
+	return false
+}
+
+// describe returns the kind of n and, for a scalar, its value, for use in error
+// messages.
+func (n *documentNode) describe() string {
+	switch n.kind {
+	case kindNumber, kindBool:
+		return fmt.Sprintf("%s (%s)", n.kind, n.originalText())
+	case kindString:
+		return fmt.Sprintf("%s (%q)", n.kind, n.scalarText)
+	}
+	return n.kind.String()
+}
+
+// expectString reports whether n is a string, and records an error if it is
+// not. For a number or boolean the error suggests adding quotes, since missing
+// quotes are the usual cause.
+func (p *objectDecoder) expectString(path string, n *documentNode) bool {
+	if n.kind == kindNumber || n.kind == kindBool {
+		p.addErrorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())
+		return false
+	}
+	return p.expectKind(path, n, kindString)
+}
+
+func (p *objectDecoder) decodeScalar(path string, n *documentNode, v reflect.Value) {
+	switch v.Kind() {
+	case reflect.String:
+		if p.expectString(path, n) {
+			v.SetString(n.scalarText)
+		}
+	case reflect.Bool:
+		if p.expectKind(path, n, kindBool) {
+			v.SetBool(n.scalarText == "true")
+		}
+	default:
+		if !p.expectKind(path, n, kindNumber) {
+			return
+		}
+		if err := json.Unmarshal([]byte(n.scalarText), v.Addr().Interface()); err != nil {
+			p.addErrorAt(path, "%s is not an integer in the valid range", n.scalarText)
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package migrate
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// maxTargetRefs is the limit that Istio's CRDs put on targetRefs.
+const maxTargetRefs = 16
+
+// convertResource adds to the plan the resources that replace s.
+func (p *planner) convertResource(s sidecarPolicyResource) {
+	var covered []*migratedService
+	for _, svc := range p.services {
+		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == allPods {
+			covered = append(covered, svc)
+		}
+	}
+	if s.policy == nil {
+		p.addWaypointAuthentications(s, covered)
+	} else {
+		p.addWaypointPolicies(s, covered)
+		p.addZtunnelPolicy(s)
+	}
+	p.recordEnforcementGaps(s, covered)
+	// Other namespaces still need a mesh-wide resource.
+	if s.Namespace == p.Namespace && p.Namespace != p.originalMesh.RootNamespace() {
+		p.ReplacedResources = append(p.ReplacedResources, s.Object)
+	}
+}
+
+// recordUnenforced records a limitation in the plan for each case in which the
+// resource s is not enforced in the same way after the migration. The argument
+// covered lists the Services whose waypoint will enforce s.
+func (p *planner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migratedService) {
+	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
+		return svc.selectorCoverage(s.selector) != noPods
+	})
+	for _, w := range p.originalMesh.Workloads(p.Namespace) {
+		if !w.IsSelectedBy(s.selector) {
+			continue
+		}
+		selectsAny = true
+		hasService := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
+			return slices.Contains(svc.workloads, w)
+		})
+		if !hasService && !w.Gateway && s.needsHTTP() {
+			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the "+
+				"workload has no Service", s, w.Name)
+		}
+	}
+	if s.Namespace != p.Namespace {
+		return
+	}
+	if !selectsAny && s.needsHTTP() {
+		p.addLimitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
+	}
+	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool {
+		return g.Namespace == p.Namespace && !g.IsWaypoint()
+	}) ||
+		slices.ContainsFunc(p.originalMesh.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
+	if hasGateway && len(s.selector.GetMatchLabels()) == 0 {
+		p.addLimitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
+			"you apply the generated files", s)
+	}
+	if len(covered) == 0 || s.policy == nil {
+		return
+	}
+	for _, rule := range s.policy.Spec.GetRules() {
+		for _, c := range rule.GetWhen() {
+			if c.GetKey() == "destination.ip" {
+				p.addLimitation(
+					"%s matches destination.ip, which is the Service's address at a waypoint instead of the pod's", s)
+			}
+		}
+	}
+}
+
+// unusedResourceName returns an unused name for a resource that is derived from
+// s.
+func (p *planner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
+	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
+	name := base
+	for i := 2; p.usedNames[name]; i++ {
+		name = fmt.Sprintf("%s-%d", base, i)
+	}
+	p.usedNames[name] = true
+	return name
+}
+
+func targetRefs(services []*migratedService) (refs []*typev1beta1.PolicyTargetReference) {
+	for _, s := range services {
+		refs = append(refs, &typev1beta1.PolicyTargetReference{Kind: "Service", Name: s.Name})
+	}
+	return refs
+}
+
+func (p *planner) addWaypointAuthentications(s sidecarPolicyResource, covered []*migratedService) {
+	for services := range slices.Chunk(covered, maxTargetRefs) {
+		spec := proto.CloneOf(s.authentication)
+		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
+		p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
+	}
+}
+
+// addWaypointPolicies adds the waypoint policies that replace s. Services whose
+// port mappings yield the same rules share one policy.
+func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migratedService) {
+	type group struct {
+		spec     *securityv1beta1.AuthorizationPolicy
+		services []*migratedService
+	}
+	var groups []*group
+	byRules := map[string]*group{}
+	for _, svc := range covered {
+		spec := proto.CloneOf(s.policy.Spec)
+		spec.Selector = nil
+		if usesPorts(spec) {
+			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
+				return !p.portMappingOf(svc).translateRulePorts(r)
+			})
+		}
+		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
+			continue
+		}
+		// The spec was decoded from valid input.
+		key, _ := proto.MarshalOptions{Deterministic: true}.Marshal(spec)
+		if byRules[string(key)] == nil {
+			groups = append(groups, &group{spec: spec})
+			byRules[string(key)] = groups[len(groups)-1]
+		}
+		byRules[string(key)].services = append(byRules[string(key)].services, svc)
+	}
+	for _, g := range groups {
+		for services := range slices.Chunk(g.services, maxTargetRefs) {
+			g.spec.TargetRefs = targetRefs(services)
+			p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
+		}
+	}
+}
+
+// addZtunnelPolicy adds the L4 policy that protects the pods themselves. It
+// never allows a direct connection on which s could have denied a request.
+func (p *planner) addZtunnelPolicy(s sidecarPolicyResource) {
+	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
+		return // A dry-run policy protects nothing.
+	}
+	old := proto.CloneOf(s.policy.Spec)
+	spec, file := &securityv1beta1.AuthorizationPolicy{Selector: old.GetSelector()}, ZtunnelFile
+	switch old.GetAction() {
+	case securityv1beta1.AuthorizationPolicy_ALLOW:
+		fromWaypoint := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{
+			Source: &securityv1beta1.Source{Principals: []string{p.WaypointIdentity}},
+		}}}
+		// A rule with any HTTP condition is dropped entirely, just as a sidecar
+		// drops it for TCP ports. Keeping its other alternatives would open
+		// those ports.
+		spec.Rules = append([]*securityv1beta1.Rule{fromWaypoint}, slices.DeleteFunc(old.Rules, ruleNeedsHTTP)...)
+	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
+		if s.needsHTTP() {
+			file = DenyDirectAccessFile
+		} else if s.Namespace != p.Namespace {
+			// ztunnel enforces the mesh-wide policy itself.
+			return
+		}
+		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
+		for _, r := range spec.Rules {
+			widenToL4(r)
+			r.When = append(r.When,
+				&securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
+		}
+	default: // AUDIT does not affect decisions.
+	}
+	if len(spec.Rules) > 0 {
+		p.files[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
+	}
+}

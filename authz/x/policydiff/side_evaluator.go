@@ -1,0 +1,224 @@
+package policydiff
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A sideEvaluator evaluates requests against one side of a comparison.
+type sideEvaluator struct {
+	proxypath.Evaluator
+	options    proxypath.Options
+	pathPlan   *proxypath.Plan
+	policies   []istio.Policy // enforced by some proxy on the path
+	jwtIssuers []string       // JWT issuers that those proxies accept
+	err        error          // evaluation error; aborts the comparison
+}
+
+func newSideEvaluator(s ComparisonSide) (*sideEvaluator, error) {
+	j := &sideEvaluator{Evaluator: proxypath.Evaluator{Set: s.Set, PathOptions: s.PathOptions}, options: s.Options}
+	var err error
+	if j.pathPlan, err = j.Plan(s.Options); err != nil {
+		return nil, err
+	}
+	var indexes []int
+	for _, p := range j.proxiesOnPaths() {
+		for _, i := range s.Set.PolicyIndexesFor(&p.Target.Target) {
+			if policy := &s.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+				indexes = append(indexes, i)
+			}
+		}
+		for _, r := range jwtsim.RulesFor(s.Set, &p.Target) {
+			if !slices.Contains(j.jwtIssuers, r.Issuer) {
+				j.jwtIssuers = append(j.jwtIssuers, r.Issuer)
+			}
+		}
+	}
+	slices.Sort(indexes)
+	for _, i := range slices.Compact(indexes) {
+		j.policies = append(j.policies, s.Set.Policies[i].Policy)
+	}
+	return j, nil
+}
+
+func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
+	var out []*proxypath.Proxy
+	for i := range j.pathPlan.Paths {
+		for k := range j.pathPlan.Paths[i].Proxies {
+			out = append(out, &j.pathPlan.Paths[i].Proxies[k])
+		}
+	}
+	return out
+}
+
+// ComparisonKey returns a key that is equal for all targets whose comparison
+// has the same result. The second result is true if no decision can differ
+// between the two sides, because the same proxies enforce the same policies and
+// none of those policies has changed. The callback changed reports whether the
+// policy with the given namespace/name differs between the sides.
+func ComparisonKey(
+	before, after ComparisonSide, isPolicyChanged func(policy string) bool,
+) (key string, same bool, err error) {
+	was, err := newSideEvaluator(before)
+	if err != nil {
+		return "", false, err
+	}
+	is, err := newSideEvaluator(after)
+	if err != nil {
+		return "", false, err
+	}
+	a, b := was.decisionEquivalenceKey(), is.decisionEquivalenceKey()
+	same = a == b &&
+		!slices.ContainsFunc(is.policies, func(p istio.Policy) bool {
+			return isPolicyChanged(p.Namespace + "/" + p.Name)
+		})
+	return a + "\n" + b, same, nil
+}
+
+// decisionEquivalenceKey returns a string that is equal for targets and sides
+// that make the same decisions, provided that their policies are unchanged.
+func (j *sideEvaluator) decisionEquivalenceKey() string { return j.planKey(j.pathPlan) + j.routesKey() }
+
+// routesKey returns a string that is equal for sides whose routes rewrite
+// requests in the same way.
+func (j *sideEvaluator) routesKey() string {
+	var all []string
+	for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
+		all = append(all, r.Digest())
+	}
+	slices.Sort(all)
+	return strings.Join(all, "")
+}
+
+func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.jwtIssuers)
+	for _, w := range plan.Paths {
+		fmt.Fprintf(&b, "\n%v", w.Condition != "")
+		for i := range w.Proxies {
+			p := &w.Proxies[i]
+			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP,
+				p.Target.TrustDomains, len(p.RewriteRoutes), p.NoClientIdentity)
+			fmt.Fprint(&b, p.RejectionReason != "")
+			var names []string
+			for _, i := range j.Set.PolicyIndexesFor(&p.Target.Target) {
+				if policy := &j.Set.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+					names = append(names, policy.Namespace+"/"+policy.Name)
+				}
+			}
+			slices.Sort(names) // the input order is irrelevant
+			fmt.Fprint(&b, names)
+			for _, r := range jwtsim.RulesFor(j.Set, &p.Target) {
+				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.TokenRequired, r.Audiences)
+			}
+		}
+	}
+	return b.String()
+}
+
+// clientPathKey returns a string that is equal for clients whose requests are
+// evaluated by the same proxies. It returns "" if client takes the same path as
+// an unknown client.
+func (j *sideEvaluator) clientPathKey(client string) string {
+	o := j.options
+	o.Client = client
+	plan, err := j.Plan(o)
+	if err != nil || plan == j.pathPlan || j.planKey(plan) == j.planKey(j.pathPlan) {
+		return ""
+	}
+	if len(j.Set.RewriteRoutesTo(plan.Destination)) > 0 {
+		return client // each gateway has different routes
+	}
+	return j.planKey(plan)
+}
+
+// requestGenerationTarget returns the target for which test requests are
+// generated. The generated requests are described as the client sends them,
+// regardless of which proxies enforce the policies.
+func (j *sideEvaluator) requestGenerationTarget() istio.Target {
+	t := istio.Target{
+		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
+		TCP: j.pathPlan.TCP,
+	}
+	if len(t.TrustDomains) == 0 {
+		t.TrustDomains = j.Set.TrustDomains()
+	}
+	return t
+}
+
+// withPolicyFrom returns a copy of j in which the policy that the edit e names
+// is replaced by its version in the set other. If that set does not have the
+// policy, the copy omits it.
+func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
+	out := *j
+	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,
+		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
+			policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool {
+				return p.Namespace == e.Namespace && p.Name == e.Name
+			})
+			if p := other.Policy(e.Namespace, e.Name); p != nil {
+				policies = append(policies, p.Policy)
+			}
+			return policies
+		}}
+	return &out
+}
+
+func (j *sideEvaluator) decide(q *query.Query) Decision {
+	result, err := j.Evaluate(j.options, q)
+	if err != nil {
+		j.err = err
+		return Decision{}
+	}
+	decision, decider := result.Decision()
+	out := Decision{
+		Result: map[proxypath.Decision]string{
+			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
+			proxypath.DependsOnPath: Depends,
+		}[decision],
+	}
+	if decision == proxypath.DependsOnPath {
+		out.DecidedBy = result.DescribeOutcomes()
+		return out
+	}
+	if decider == nil {
+		out.DecidedBy = "no policy applies"
+		return out
+	}
+	if decider.RejectReason != "" {
+		out.DecidedBy = decider.RejectReason
+		return out
+	}
+	switch v := decider.Verdict; {
+	case decision == proxypath.DelegateToProvider:
+		out.DecidedBy, out.Source = fmt.Sprintf("%s, delegated to provider %s",
+			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
+	case v.Policy != "":
+		out.DecidedBy, out.Source = ruleName(v.Source, v.Policy), v.Source
+	case !v.Allowed:
+		out.DecidedBy = "no ALLOW policy matches"
+	case v.Stage < 0:
+		out.DecidedBy = "no policy applies"
+	default:
+		out.DecidedBy = "no DENY policy matches, and there is no ALLOW policy"
+	}
+	if decider.Enforcer != istio.ByWaypoint {
+		out.DecidedBy += " at " + decider.String()
+	}
+	return out
+}
+
+func ruleName(s authz.Source, policy string) string {
+	if s.IsZero() {
+		return policy
+	}
+	return fmt.Sprintf("%s/%s rules[%d]", s.Namespace, s.Name, s.Rule)
+}

@@ -1,0 +1,325 @@
+package proxypath
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A podCandidate describes pods that may be the destination of a request.
+type podCandidate struct {
+	istio.Workload
+	object             istio.Object
+	existenceCondition string // "" if the pods are known to exist
+}
+
+// findWorkloadPaths adds the paths to pods that are called by IP address or
+// that have no Service in the input.
+func (f *pathFinder) findWorkloadPaths() {
+	o := f.plan.Destination
+	var cases []podCandidate
+	for _, w := range f.set.Workloads(o.Namespace) {
+		if w.Name == o.Name {
+			cases = append(cases, podCandidate{Workload: *w, object: o})
+		}
+	}
+	if cases == nil {
+		waypoint, _ := f.set.NamespaceWaypoint(o.Namespace)
+		cases = []podCandidate{
+			{
+				Workload: istio.Workload{
+					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.set.NamespaceMode(o.Namespace),
+					Waypoint: waypoint,
+				}, object: o,
+			},
+		}
+	}
+	f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
+}
+
+// workloadWaypoint returns the waypoint that handles traffic sent to the IP
+// addresses of w's pods, as a slice of at most one element. The waypoint must
+// be for workloads or for all traffic.
+func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
+	at := w.Waypoint
+	if at == nil || f.client.waypointBypassReason != "" || f.set.IsGateway(w.Namespace, w.Labels) {
+		return nil
+	}
+	switch g := f.set.Gateway(at.Namespace, at.Name); {
+	case g == nil && w.Labels["istio.io/use-waypoint"] != "" &&
+		(f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
+		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
+			"and its Gateway is not in the input", at.Namespace, at.Name)
+	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
+		return nil
+	}
+	t := f.newTarget(f.plan.Destination)
+	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
+	return []Proxy{
+		{
+			Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port,
+			RewriteRoutes: f.rewritingRoutes(false),
+		},
+	}
+}
+
+// parseLabels parses labels in the form a=b,c=d.
+func parseLabels(text string) map[string]string {
+	out := map[string]string{}
+	for pair := range strings.SplitSeq(text, ",") {
+		if name, value, ok := strings.Cut(pair, "="); ok {
+			out[name] = value
+		}
+	}
+	return out
+}
+
+// anyPodName is the workload name that represents pods of which only the
+// namespace is known.
+const anyPodName = "*"
+
+// formatLabels formats labels as a=b,c=d. It returns anyPodName if there are
+// none.
+func formatLabels(labels map[string]string) string {
+	if len(labels) == 0 {
+		return anyPodName
+	}
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		out = append(out, name+"="+labels[name])
+	}
+	return strings.Join(out, ",")
+}
+
+// servicePods returns the candidate pods of the destination Service. If the
+// input has no matching workload, only the labels of the Service's selector are
+// known, so it adds variants with the other labels that policies select.
+func (f *pathFinder) servicePods() []podCandidate {
+	o := f.plan.Destination
+	svc := f.set.Service(o)
+	if svc == nil {
+		return f.guessPodsByName()
+	}
+	if len(svc.Selector) == 0 {
+		return nil // external or manually listed endpoints
+	}
+	var out []podCandidate
+	for _, w := range f.set.WorkloadsWithLabels(o.Namespace, svc.Selector) {
+		out = append(out, podCandidate{
+			Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+		})
+	}
+	if len(out) > 0 {
+		return out
+	}
+	return f.withLabelVariants(podCandidate{
+		Workload: istio.Workload{Namespace: o.Namespace, Labels: svc.Selector, Mode: f.set.NamespaceMode(o.Namespace)},
+		object:   o,
+	}, func(map[string]string) bool { return true })
+}
+
+// guessPodsByName guesses the pods of a Service that is not in the input. It
+// uses a workload with the Service's name, or else pods that have this name as
+// a label value.
+func (f *pathFinder) guessPodsByName() []podCandidate {
+	o := f.plan.Destination
+	for _, w := range f.set.Workloads(o.Namespace) {
+		if w.Name == o.Name {
+			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
+				manifest.ObjectName(o), w.Namespace, w.Name)
+			return []podCandidate{
+				{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
+			}
+		}
+	}
+	base := podCandidate{
+		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.set.NamespaceMode(o.Namespace)}, object: o,
+	}
+	return f.withLabelVariants(base, func(labels map[string]string) bool {
+		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
+	})
+}
+
+// withLabelVariants returns the candidate base, followed by a variant for each
+// policy selector that the pods could also match if they had more labels. The
+// function canHaveLabels reports whether the pods can have the labels of a
+// selector.
+func (f *pathFinder) withLabelVariants(
+	base podCandidate, canHaveLabels func(labels map[string]string) bool,
+) []podCandidate {
+	out := []podCandidate{base}
+	for _, p := range f.set.SelectorPolicies(base.Namespace) {
+		more := p.Spec.GetSelector().GetMatchLabels()
+		if matchesSelector(base.Labels, more) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
+			continue
+		}
+		with := base
+		with.Labels = maps.Clone(base.Labels)
+		if with.Labels == nil {
+			with.Labels = map[string]string{}
+		}
+		maps.Copy(with.Labels, more)
+		with.existenceCondition = "its pods have " + formatLabels(more)
+		if !slices.ContainsFunc(out, func(c podCandidate) bool {
+			return c.existenceCondition == with.existenceCondition
+		}) {
+			out = append(out, with)
+		}
+	}
+	if len(out) > 1 {
+		out[0].existenceCondition = "no policy selects its pods by label"
+	}
+	return out
+}
+
+func matchesSelector(labels, selector map[string]string) bool {
+	for k, v := range selector {
+		if got, ok := labels[k]; !ok || got != v {
+			return false
+		}
+	}
+	return true
+}
+
+func labelsConflict(labels, selector map[string]string) bool {
+	for k, v := range selector {
+		if got, ok := labels[k]; ok && got != v {
+			return true
+		}
+	}
+	return false
+}
+
+// addPodPaths adds one path to the plan for each of the candidate pods. Each
+// path starts with the proxies in the argument before. Pods that are subject to
+// the same policies share one path.
+func (f *pathFinder) addPodPaths(precedingProxies []Proxy, cases []podCandidate) {
+	type group struct {
+		path Path
+		key  string
+	}
+	var groups []group
+	uncertain := false
+	for i := range cases {
+		c := &cases[i]
+		for _, mode := range f.possibleDataplaneModes(c, len(precedingProxies) > 0) {
+			p, enforced := f.podProxy(c, mode, precedingProxies)
+			transports := f.possibleTransports(&p)
+			uncertain = uncertain || len(transports) > 1
+			for _, t := range transports {
+				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.rejectionReason
+				w := Path{Condition: c.existenceCondition, Proxies: slices.Clone(precedingProxies)}
+				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
+				if decides {
+					w.Proxies, key = append(w.Proxies, p),
+						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
+					if f.assumedWaypointNote != "" {
+						f.addNote("%s", f.assumedWaypointNote)
+						f.assumedWaypointNote = ""
+					}
+				}
+				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
+					p.Enforcer != istio.ByGateway {
+					w.Condition = joinConditions(c.existenceCondition, map[istio.Mode]string{
+						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
+					}[mode])
+				}
+				if w.Condition == "" && len(cases) > 1 {
+					w.Condition = "the request goes to " + describePods(c.object)
+				}
+				w.Condition = joinConditions(w.Condition, t.condition)
+				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
+					groups = append(groups, group{w, key})
+				}
+			}
+		}
+	}
+	f.plan.VariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c podCandidate) bool {
+		return c.existenceCondition != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+	})
+	if len(groups) == 0 {
+		groups = []group{{path: Path{Proxies: precedingProxies}}}
+	}
+	if len(groups) == 1 {
+		groups[0].path.Condition = ""
+	}
+	for _, g := range groups {
+		f.addPath(g.path)
+	}
+}
+
+func joinConditions(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
+	}
+	return a + ", and " + b
+}
+
+// possibleDataplaneModes returns the data plane modes that the pods c may have.
+// Pods behind a waypoint are assumed to be in ambient mode if their mode is
+// unknown.
+func (f *pathFinder) possibleDataplaneModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
+	switch {
+	case f.set.IsGateway(c.Namespace, c.Labels):
+		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
+	case c.Mode != istio.ModeUnknown:
+		return []istio.Mode{c.Mode}
+	case f.DefaultPodMode == istio.Ambient || f.DefaultPodMode == istio.HasSidecar:
+		return []istio.Mode{f.DefaultPodMode}
+	case behindWaypoint:
+		return []istio.Mode{istio.Ambient}
+	}
+	return []istio.Mode{istio.HasSidecar, istio.Ambient}
+}
+
+// WaypointIdentity returns the identity of waypoint as the pods behind it see
+// it.
+func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
+	account := waypoint.Object.Name
+	if g := set.Gateway(waypoint.Object.Namespace, waypoint.Object.Name); g != nil && g.ServiceAccount != "" {
+		account = g.ServiceAccount
+	}
+	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.Object.Namespace, account)
+}
+
+// podProxy returns the sidecar, ztunnel or gateway that serves the candidate
+// pods c in the given data plane mode. The second result lists the policies
+// that this proxy enforces, and is "" if there are none.
+func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, precedingProxies []Proxy) (p Proxy, enforced string) {
+	if mode == istio.NotInMesh {
+		return p, ""
+	}
+	w := c.Workload
+	w.Mode = mode
+	p = Proxy{
+		Enforcer: istio.ByZtunnel, Object: c.object, Target: f.newTarget(f.plan.Destination),
+		NoClientIdentity: f.client.outsideMesh,
+	}
+	p.RewriteRoutes = f.rewritingRoutes(len(precedingProxies) > 0)
+	if mode == istio.HasSidecar {
+		p.Enforcer = istio.BySidecar
+	}
+	if f.set.IsGateway(c.Namespace, c.Labels) {
+		p.Enforcer = istio.ByGateway
+	}
+	p.Target.Workload = &w
+	if f.plan.Port != 0 {
+		p.Port = f.set.PodPort(f.plan.Destination, f.plan.Port, &w)
+	}
+	if len(precedingProxies) > 0 {
+		p.WaypointIdentity = WaypointIdentity(f.set, &precedingProxies[len(precedingProxies)-1])
+	}
+	for _, policy := range f.set.PoliciesFor(&p.Target.Target) {
+		if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+			enforced += " " + policy.Namespace + "/" + policy.Name
+		}
+	}
+	if enforced == "" && mode == istio.HasSidecar && f.set.HasAuthentication(&p.Target) {
+		enforced = "tokens"
+	}
+	return p, enforced
+}

@@ -1,0 +1,281 @@
+package proxypath
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A pathFinder holds the state of one call to [Find].
+type pathFinder struct {
+	Options
+	set    *manifest.Set
+	plan   *Plan
+	client clientProfile
+	// assumedWaypointNote is a pending note that the waypoint's name was
+	// guessed. It is added to the plan only if a later proxy checks the
+	// waypoint's identity.
+	assumedWaypointNote string
+}
+
+// Find returns the paths that a request can take from the client to the
+// destination that o describes. If the destination is ambiguous or unknown, the
+// error lists the options or suggests a similar name.
+func Find(set *manifest.Set, o Options) (*Plan, error) {
+	f := &pathFinder{Options: o, set: set, plan: &Plan{Port: o.Port}}
+	var err error
+	if f.plan.Destination, err = f.resolveTarget(); err != nil {
+		return nil, err
+	}
+	if f.client = classifyClient(set, f.plan.Destination, o.Client); f.client.outsideMesh {
+		f.addNote("%s", f.client.waypointBypassReason)
+	}
+	if f.plan.Port == 0 {
+		f.plan.Port = set.SingleServicePort(f.plan.Destination)
+	}
+	declared, known := set.Port(f.plan.Destination, f.plan.Port)
+	asTCP := known && !declared.HTTP && !f.TCP
+	f.TCP = f.TCP || asTCP
+	f.plan.TCP = f.TCP
+	switch f.plan.Destination.Kind {
+	case "Gateway":
+		f.findGatewayPaths()
+	case "Workload":
+		f.findWorkloadPaths()
+	default:
+		err = f.findServicePaths()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if f.plan.Port != o.Port {
+		f.addNote("using port %d, the only port of %s", f.plan.Port, manifest.ObjectName(f.plan.Destination))
+	}
+	if asTCP {
+		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers",
+			f.plan.Port, manifest.ObjectName(f.plan.Destination), f.plan.firstProxyKind())
+	}
+	return f.plan, nil
+}
+
+// firstProxyKind returns the kind of the plan's first proxy, such as
+// "waypoint", for use in a message.
+func (p *Plan) firstProxyKind() string {
+	for _, w := range p.Paths {
+		if len(w.Proxies) > 0 {
+			return w.Proxies[0].Enforcer.String()
+		}
+	}
+	return "proxy"
+}
+
+func (f *pathFinder) addNote(format string, args ...any) {
+	f.plan.Notes = append(f.plan.Notes, fmt.Sprintf(format, args...))
+}
+
+// newTarget returns a target for o with the mesh-wide settings needed to
+// compile a proxy's rules.
+func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
+	t := manifest.Target{
+		Object: o, Target: istio.Target{
+			Version: f.Version, RootNamespace: f.set.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains,
+		},
+	}
+	if len(t.TrustDomains) == 0 {
+		t.TrustDomains = f.set.TrustDomains()
+	}
+	return t
+}
+
+// addPath adds w to the plan, after setting the extension providers of its
+// proxies.
+func (f *pathFinder) addPath(w Path) {
+	for i := range w.Proxies {
+		p := &w.Proxies[i]
+		for _, note := range f.set.SetExtensionProviders(&p.Target) {
+			if !slices.Contains(f.plan.Notes, note) {
+				f.plan.Notes = append(f.plan.Notes, note)
+			}
+		}
+	}
+	f.plan.Paths = append(f.plan.Paths, w)
+}
+
+// findGatewayPaths adds the paths for a Gateway destination. They represent the
+// traffic that enters the mesh through an ingress gateway, or all traffic
+// through a waypoint.
+func (f *pathFinder) findGatewayPaths() {
+	o := f.plan.Destination
+	p := Proxy{Enforcer: istio.ByWaypoint, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, false)}
+	if g := f.set.Gateway(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
+		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
+	} else if g == nil && o.Name != placeholderName && !strings.Contains(o.Name, "waypoint") && !f.isUsedAsWaypoint(o) {
+		// Policies without targetRefs apply to an ingress gateway but not to a
+		// waypoint. If there are such policies, the Gateway's unknown class
+		// matters.
+		ingress := Proxy{Enforcer: istio.ByGateway, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, true)}
+		if slices.ContainsFunc(f.set.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
+			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
+		}) {
+			f.addPath(Path{Condition: "the Gateway is a waypoint", Proxies: []Proxy{p}})
+			f.addPath(Path{Condition: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress}})
+			return
+		}
+	}
+	f.addPath(Path{Proxies: []Proxy{p}})
+}
+
+// gatewayTarget returns the target for compiling the rules of the Gateway o. If
+// selects is true, o is an ingress or egress gateway, to whose pods policies
+// with a selector also apply.
+func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest.Target {
+	t := f.newTarget(o)
+	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
+	if selectorsApply {
+		t.Workload = &istio.Workload{
+			Namespace: o.Namespace, Name: o.Name, Labels: f.set.GatewayLabels(o.Namespace, o.Name),
+			Mode: istio.HasSidecar,
+		}
+		for _, w := range f.set.Workloads(o.Namespace) {
+			if w.Labels[manifest.GatewayNameLabel] == o.Name {
+				t.Workload.Labels = w.Labels
+			}
+		}
+	}
+	return t
+}
+
+// findServicePaths adds the paths to a Service or ServiceEntry: through its
+// waypoint, if it has one, and then to its pods.
+func (f *pathFinder) findServicePaths() error {
+	if s := f.set.Service(f.plan.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+		cases := f.servicePods()
+		if cases[0].object.Kind != "Workload" {
+			cases[0].Waypoint, _ = f.set.NamespaceWaypoint(s.Namespace)
+		}
+		if s.Waypoint != nil || f.set.IsInTargetRefs(s.Object) {
+			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
+				"Service do not "+
+				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
+		}
+		f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
+		return nil
+	}
+	first, err := f.serviceWaypoint()
+	if err != nil {
+		return err
+	}
+	var before []Proxy
+	if first != nil && f.client.waypointBypassReason == "" {
+		before = []Proxy{*first}
+	} else if first != nil && !f.client.outsideMesh {
+		f.addNote("%s", f.client.waypointBypassReason)
+	}
+	f.addPodPaths(before, f.servicePods())
+	return nil
+}
+
+// serviceWaypoint returns the waypoint that handles the Service's traffic, or
+// nil if there is none.
+func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
+	o := f.plan.Destination
+	svc := f.set.Service(o)
+	forAll := f.hasGatewayClassPolicy()
+	named := f.set.IsInTargetRefs(o) ||
+		f.set.HasAuthentication(&manifest.Target{Object: o, Target: istio.Target{RootNamespace: f.set.RootNamespace()}})
+	if svc != nil && f.Waypoint == "" {
+		if reason := f.noWaypointReason(svc); reason != "" {
+			if named {
+				f.addNote("%s %s, so policies that target it are not enforced; check the "+
+					"istio.io/use-waypoint label on "+
+					"it or its Namespace", manifest.ObjectName(o), reason)
+			} else if svc.Waypoint != nil {
+				f.addNote("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), reason)
+			}
+			return nil, nil
+		}
+	}
+	choice := f.TargetOptions
+	choice.TargetName = manifest.ObjectName(o)
+	t, err := f.set.ResolveTarget(choice)
+	if err != nil && (named || f.set.HasGatewayTargetRefs()) {
+		return nil, err
+	}
+	if (err != nil || t.Gateway.Name == "") && !named && !forAll {
+		return nil, nil //nolint:nilerr // no policy depends on the waypoint
+	}
+	f.plan.Notes = append(f.plan.Notes, t.Notes...)
+	t.TCP = f.TCP
+	switch {
+	case t.Gateway.Name == "" && !named:
+		// Policies for the GatewayClass apply to any waypoint, so its name does
+		// not matter.
+		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input "+
+			"does not show "+
+			"whether it has one", manifest.ObjectName(o))
+	case t.Gateway.Name == "":
+		f.assumedWaypointNote = fmt.Sprintf(
+			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
+				"with --waypoint", manifest.ObjectName(o), o.Namespace)
+	}
+	at := istio.Object{
+		Group: gatewayGroup, Kind: "Gateway", Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace),
+		Name: cmp.Or(t.Gateway.Name, "waypoint"),
+	}
+	return &Proxy{
+		Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, RewriteRoutes: f.rewritingRoutes(false),
+	}, nil
+}
+
+// hasGatewayClassPolicy reports whether a policy targets the waypoint
+// GatewayClass, and therefore all waypoints.
+func (f *pathFinder) hasGatewayClassPolicy() bool {
+	return f.set.IsInTargetRefs(istio.Object{
+		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass,
+	})
+}
+
+const gatewayGroup = "gateway.networking.k8s.io"
+
+// noWaypointReason returns the reason why traffic to s does not pass through a
+// waypoint. It returns "" if the traffic does, or if that is unknown.
+func (f *pathFinder) noWaypointReason(s *istio.Service) string {
+	if s.Waypoint == nil {
+		if s.WaypointUnknown {
+			return ""
+		}
+		return "does not use a waypoint"
+	}
+	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
+	switch g := f.set.Gateway(s.Waypoint.Namespace, s.Waypoint.Name); {
+	case g == nil && !f.set.Mesh.Partial && f.set.HasNamespace(s.Waypoint.Namespace):
+		return "is labeled to use waypoint " + name + ", which does not exist"
+	case g != nil && !g.IsWaypoint():
+		return "is labeled to use waypoint " + name + ", which has class " + g.Class
+	case g != nil && !g.Takes("service"):
+		return "is labeled to use waypoint " + name + ", which is labeled istio.io/waypoint-for: " + g.For
+	}
+	return ""
+}
+
+// rewritingRoutes returns the routes that rewrite a request before the next
+// proxy sees it, with one list per preceding proxy. That proxy is the client's
+// sidecar or gateway or, if behindWaypoint is true, the waypoint.
+func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteRoute {
+	var ofGateway, ofMesh []*manifest.RewriteRoute
+	for _, r := range f.set.RewriteRoutesTo(f.plan.Destination) {
+		switch {
+		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
+			ofMesh = append(ofMesh, r)
+		case len(r.Gateways) > 0 && f.client.isGateway &&
+			(f.client.gatewayName == "" || slices.Contains(r.Gateways, f.client.gatewayName)):
+			ofGateway = append(ofGateway, r)
+		}
+	}
+	return slices.DeleteFunc([][]*manifest.RewriteRoute{ofGateway, ofMesh},
+		func(r []*manifest.RewriteRoute) bool { return r == nil })
+}

@@ -1,0 +1,273 @@
+package witness
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A querySearch holds the state of one call to [Generate].
+type querySearch struct {
+	options      Options
+	alternatives []*compiledAlternative
+	defaultQuery query.Query
+	// constrainedAttributes lists the dimensions that any alternative
+	// constrains. The map constraints holds all constraints on each of them.
+	constrainedAttributes []dnf.RequestAttribute
+	constraints           map[dnf.RequestAttribute][]dnf.Constraint
+
+	result              Result
+	seenQueries         map[string]bool
+	attemptedQueryCount int // queries offered, including duplicates
+	matchCheckCount     int // see maxMatchChecks
+}
+
+// maxAttemptsPerQuery, multiplied by Options.Limit, limits the number of
+// queries that are considered. Combinations of many alternatives produce the
+// same queries repeatedly.
+const maxAttemptsPerQuery = 3
+
+// A compiledAlternative is one alternative of a policy rule in disjunctive
+// normal form, together with its compiled matchers.
+type compiledAlternative struct {
+	dnf.RuleAlternative
+	matcher           dnf.Matcher
+	attributeMatchers []*attributeMatcher
+}
+
+// An attributeMatcher holds the compiled constraints that one rule alternative
+// places on one request attribute (a [dnf.RequestAttribute]).
+type attributeMatcher struct {
+	attribute             dnf.RequestAttribute
+	matcher               dnf.Matcher
+	clauseMatchers        []dnf.Matcher    // one per values or notValues list
+	candidateValues       []candidateValue // derived from the constraints' constants
+	acceptedValues        []candidateValue // the candidates that match
+	positiveValueCount    int              // number of positive values
+	acceptedByCandidateID map[string]bool  // match results by candidateValue.dedupeKey
+}
+
+func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch, error) {
+	s := &querySearch{
+		options: o, seenQueries: map[string]bool{}, constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
+	}
+	known := map[string]bool{}
+	for _, a := range alternatives {
+		if key := a.EquivalenceKey(); known[key] { // unchanged between two compared sets
+			continue
+		} else {
+			known[key] = true
+		}
+		s.result.Coverage.Alternatives++
+		usable, ok := s.applicableConstraints(&a)
+		if !ok {
+			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, a.Location())
+			continue
+		}
+		a.Constraints = usable
+		for _, t := range usable {
+			if s.constraints[t.Attribute] == nil {
+				s.constrainedAttributes = append(s.constrainedAttributes, t.Attribute)
+			}
+			s.constraints[t.Attribute] = append(s.constraints[t.Attribute], t)
+		}
+		s.alternatives = append(s.alternatives, &compiledAlternative{RuleAlternative: a})
+	}
+	s.setDefaults()
+	for _, p := range s.alternatives {
+		if err := s.compileAlternative(p); err != nil {
+			return nil, fmt.Errorf("%s: %w", p.Location(), err)
+		}
+	}
+	return s, nil
+}
+
+// applicableConstraints returns the constraints of a that apply to the target.
+// On a TCP port, an ALLOW rule with HTTP attributes is dropped, in which case
+// the function returns false. Rules with other actions only lose those
+// attributes.
+func (s *querySearch) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
+	if !s.options.Target.TCP {
+		return a.Constraints, true
+	}
+	var out []dnf.Constraint
+	for _, t := range a.Constraints {
+		if !t.HTTPOnly {
+			out = append(out, t)
+		} else if a.Action() == securityv1beta1.AuthorizationPolicy_ALLOW {
+			return nil, false
+		}
+	}
+	return out, true
+}
+
+func (s *querySearch) trustDomain() string {
+	if len(s.options.Target.TrustDomains) > 0 {
+		return s.options.Target.TrustDomains[0]
+	}
+	return "cluster.local"
+}
+
+// setDefaults initializes s.defaultQuery from the options. It generates a value
+// for each constrained request attribute that needs one.
+func (s *querySearch) setDefaults() {
+	q := s.options.Defaults
+	q.TCP = s.options.Target.TCP
+	if !q.TCP {
+		if q.Method == "" {
+			q.Method = "GET"
+		}
+		if q.Path == "" {
+			q.Path = "/"
+		}
+	}
+	for _, d := range s.constrainedAttributes {
+		switch {
+		case d.Kind == dnf.Source && q.ClientIdentity == "":
+			q.ClientIdentity = spiffeIdentity{s.trustDomain(), unrelatedName, unrelatedServiceAccount}.String()
+		case d.Kind == dnf.Host && q.Host == "":
+			q.Host = unrelatedName + ".example"
+		case d.Kind == dnf.Port && q.Port == 0:
+			if q.Port = 80; len(s.options.Ports) > 0 {
+				q.Port = s.options.Ports[0]
+			}
+		case d.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), d.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
+			d.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
+			setQueryAttribute(&q, d, stringCandidates("203.0.113.7")[0])
+		}
+	}
+	s.defaultQuery = q
+}
+
+func (s *querySearch) compileAlternative(p *compiledAlternative) error {
+	target := s.options.Target
+	namespace := p.Policy().Namespace
+	var err error
+	if p.matcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
+		return err
+	}
+	for _, d := range p.ConstrainedAttributes() {
+		x := &attributeMatcher{attribute: d, acceptedByCandidateID: map[string]bool{}}
+		var own, clauses []dnf.Constraint
+		for _, t := range p.Constraints {
+			if t.Attribute != d {
+				continue
+			}
+			own = append(own, t)
+			x.positiveValueCount += len(t.Values)
+			if len(t.Values) > 0 {
+				only := t
+				only.NotValues = nil
+				clauses = append(clauses, only)
+			}
+			if len(t.NotValues) > 0 {
+				only := t
+				only.Values = nil
+				clauses = append(clauses, only)
+			}
+		}
+		s.result.Coverage.Clauses += len(clauses)
+		if x.matcher, err = dnf.CompileConstraints(own, namespace, target); err != nil {
+			return err
+		}
+		for _, c := range clauses {
+			m := x.matcher
+			if len(clauses) > 1 {
+				if m, err = dnf.CompileConstraints([]dnf.Constraint{c}, namespace, target); err != nil {
+					return err
+				}
+			}
+			x.clauseMatchers = append(x.clauseMatchers, m)
+		}
+		x.candidateValues = s.candidatesForAttribute(d, own)
+		for _, v := range x.candidateValues {
+			if s.acceptsCandidate(x, v) {
+				x.acceptedValues = append(x.acceptedValues, v)
+			}
+		}
+		p.attributeMatchers = append(p.attributeMatchers, x)
+	}
+	return nil
+}
+
+// candidatesForDimension returns the values to try for dimension d, restricted
+// to the ports and issuers that the options permit.
+func (s *querySearch) candidatesForAttribute(d dnf.RequestAttribute, constraints []dnf.Constraint) []candidateValue {
+	if d.Kind == dnf.Port && s.options.Ports != nil {
+		var out []candidateValue
+		for _, p := range s.options.Ports {
+			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
+		}
+		return dedupeCandidates(out)
+	}
+	values := candidateValues(d, constraints, s.trustDomain(), s.options.Issuers)
+	if d.Kind != dnf.Token || s.options.Issuers == nil {
+		return values
+	}
+	return slices.DeleteFunc(values, func(v candidateValue) bool {
+		return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer)
+	})
+}
+
+// valueMatches reports whether the value v of dimension d satisfies m, which
+// must constrain only that dimension.
+func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
+	q := s.defaultQuery
+	setQueryAttribute(&q, d, v)
+	return s.queryMatches(m, &q)
+}
+
+// acceptsCandidate reports whether v satisfies all constraints of x. The result
+// is cached.
+func (s *querySearch) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
+	ok, known := x.acceptedByCandidateID[v.dedupeKey]
+	if !known {
+		ok = s.valueMatches(x.matcher, x.attribute, v)
+		x.acceptedByCandidateID[v.dedupeKey] = ok
+	}
+	return ok
+}
+
+func (s *querySearch) queryMatches(m dnf.Matcher, q *query.Query) bool {
+	r, err := q.ToAuthzRequest(s.options.PathOptions)
+	return err == nil && m.Match(r)
+}
+
+// matcherForAttribute returns p's constraints on dimension d, or nil if it has
+// none.
+func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
+	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
+	if i < 0 {
+		return nil
+	}
+	return p.attributeMatchers[i]
+}
+
+// addQuery adds q to the result, unless it is a duplicate or is not a valid
+// request. It returns false if the limit has been reached.
+func (s *querySearch) addQuery(q query.Query) bool {
+	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.Limit ||
+		s.attemptedQueryCount > maxAttemptsPerQuery*s.options.Limit {
+		s.result.Coverage.Truncated = true
+		return false
+	}
+	if len(s.options.Issuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.Issuers[0], false)
+	}
+	key := strings.Join(q.CheckCommandArgs(), "\x00")
+	if s.seenQueries[key] {
+		return true
+	}
+	s.seenQueries[key] = true
+	if _, err := q.ToAuthzRequest(s.options.PathOptions); err != nil {
+		return true
+	}
+	s.result.Queries = append(s.result.Queries, q)
+	return true
+}

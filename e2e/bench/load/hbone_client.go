@@ -1,0 +1,383 @@
+package load
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// RequestTimeout is the maximum time that one request may take. It is far
+// longer than the response time of a proxy that is merely slow.
+const RequestTimeout = 30 * time.Second
+
+// A Target describes a proxy and the service to request through it.
+type Target struct {
+	Addr      string      // address of the HBONE port
+	TLS       *tls.Config // client TLS configuration
+	Authority string      // CONNECT authority (VIP:port)
+	LocalAddr net.Addr    // source address; nil means any
+	Host      string      // Host header of the requests
+	// GrantWindowOnRead makes the client grant flow-control credit only after
+	// the application has read a third of the window, as ztunnel does, and not
+	// as soon as data arrives. Unread streams then use up the connection
+	// window. This mode uses package hbonepeer and costs the client more CPU.
+	GrantWindowOnRead bool
+}
+
+// h2Options returns the HTTP/2 options that ztunnel's HBONE client was observed
+// to use.
+func h2Options() h2.Options {
+	return h2.Options{
+		InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 16 << 10,
+		KeepaliveInterval: 10 * time.Second, Logger: slog.Default(),
+	}
+}
+
+// Conn is an HBONE connection.
+type Conn struct {
+	target   Target
+	h2       *h2.Conn
+	peerConn *hbonepeer.Conn // replaces h2 if GrantWindowOnRead is set
+}
+
+// Dial opens an HBONE connection to the proxy.
+func Dial(ctx context.Context, t Target) (*Conn, error) {
+	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferPortSelection}, Config: t.TLS}
+	raw, err := d.DialContext(ctx, "tcp", t.Addr)
+	if err != nil {
+		return nil, err
+	}
+	if t.GrantWindowOnRead {
+		c, err := hbonepeer.NewClientConn(raw)
+		return &Conn{target: t, peerConn: c}, err
+	}
+	c := &Conn{target: t, h2: h2.NewClient(raw, h2Options())}
+	go func() { _ = c.h2.Serve() }() // errors surface on the streams
+	return c, nil
+}
+
+// deferPortSelection makes the kernel choose the local port at connect time,
+// when the destination is known. Otherwise, a socket with a bound address needs
+// a port that no connection has used in the last minute, and a scenario with a
+// new connection for each request runs out of ports.
+func deferPortSelection(_, _ string, c syscall.RawConn) error {
+	var err error
+	return errors.Join(c.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
+	}), err)
+}
+
+// Close closes the connection and its tunnels.
+func (c *Conn) Close() {
+	if c.peerConn != nil {
+		c.peerConn.Close()
+		return
+	}
+	c.h2.Close(nil)
+	<-c.h2.Done()
+}
+
+// OpenTunnel opens a tunnel to the target's authority. The CONNECT request has
+// the same headers that ztunnel sends.
+func (c *Conn) OpenTunnel() (*Tunnel, error) {
+	fields := [][2]string{
+		{
+			"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1",
+		},
+		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
+		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
+	}
+	if c.peerConn != nil {
+		s, err := c.peerConn.Connect(c.target.Authority, fields...)
+		if err != nil {
+			return nil, err
+		}
+		return &Tunnel{stream: peerStream{s}}, nil
+	}
+	s, err := c.h2.Open()
+	if err != nil {
+		return nil, err
+	}
+	h := message.Head{Method: "CONNECT", Authority: c.target.Authority}
+	for _, f := range fields {
+		h.Fields.Append(f[0], f[1])
+	}
+	if err := s.WriteHead(&h, false); err != nil {
+		return nil, err
+	}
+	for {
+		end, err := s.ReadHead(&h)
+		if err != nil {
+			return nil, fmt.Errorf("CONNECT %s: %w", c.target.Authority, err)
+		}
+		if h.IsInformational() {
+			continue
+		}
+		if h.Status != 200 || end {
+			s.Reset(message.Cancel)
+			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.Authority, h.Status)
+		}
+		return &Tunnel{stream: s}, nil
+	}
+}
+
+// A Request is a serialized HTTP/1.1 request together with its expected
+// response.
+type Request struct {
+	Raw        []byte
+	WantStatus int
+	WantLength int64
+	// WantBody is the expected response body. If it is nil, only the length is
+	// checked.
+	WantBody []byte
+	// ReadBytesPerSecond limits how fast the response body is read, in bytes
+	// per second. Zero means no limit.
+	ReadBytesPerSecond int64
+}
+
+// NewGetRequest returns a GET request for path that expects status 200 and a
+// body of length bytes.
+func (t Target) NewGetRequest(path string, length int64) *Request {
+	return t.newRequest("GET", path, 200, length, nil)
+}
+
+// deniedBody is the body of Envoy's response to a request that a policy denies.
+const deniedBody = "RBAC: access denied"
+
+// NewDeniedPostRequest returns a POST request for path that expects Envoy's
+// response to an RBAC denial.
+func (t Target) NewDeniedPostRequest(path string) *Request {
+	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
+}
+
+// NewDeniedGetRequest returns a GET request for path that expects Envoy's
+// response to an RBAC denial.
+func (t Target) NewDeniedGetRequest(path string) *Request {
+	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
+}
+
+// NewUploadRequest returns a POST request with a body of size bytes that
+// expects the backend's default response.
+func (t Target) NewUploadRequest(size int64) *Request {
+	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
+		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
+	return &Request{
+		Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
+		WantLength: backend.DefaultBodyLength,
+	}
+}
+
+// AddHeader adds field, given as "name: value", to the request's headers.
+func (r *Request) AddHeader(field string) {
+	r.Raw = bytes.Replace(r.Raw, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
+}
+
+func (t Target) newRequest(method, path string, status int, length int64, body []byte) *Request {
+	length0 := ""
+	if method == "POST" {
+		length0 = "content-length: 0\r\n"
+	}
+	return &Request{
+		Raw: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
+			path, t.Host, length0),
+		WantStatus: status, WantLength: length, WantBody: body,
+	}
+}
+
+// A Tunnel is an HBONE tunnel that carries an HTTP/1.1 connection. It is not
+// safe for concurrent use.
+type Tunnel struct {
+	stream tunnelStream
+	buf    []byte
+}
+
+// maxResponseHeaderBytes is larger than the response headers of any proxy under
+// test.
+const maxResponseHeaderBytes = 2048
+
+// Do sends r, reads the whole response and checks it against r's expectations.
+func (t *Tunnel) Do(r *Request) error {
+	bodyStart, err := t.sendAndReadHeaders(r)
+	if err != nil {
+		return err
+	}
+	return t.readBody(r, bodyStart)
+}
+
+// DoWithoutReadingBody sends r and reads only the response headers, leaving the
+// body unread.
+func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
+	_, err := t.sendAndReadHeaders(r)
+	return err
+}
+
+// sendAndReadHeaders sends r, then reads and checks the response headers. It
+// returns the part of the body that was read along with them.
+func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
+	if _, err := t.stream.Write(r.Raw); err != nil {
+		return nil, err
+	}
+	if t.buf == nil {
+		t.buf = make([]byte, maxResponseHeaderBytes)
+	}
+	have, end := 0, -1
+	for end < 0 {
+		if have == len(t.buf) {
+			return nil, fmt.Errorf("an answer's head of more than %d bytes", maxResponseHeaderBytes)
+		}
+		n, err := t.stream.Read(t.buf[have:])
+		have += n
+		if err != nil {
+			return nil, fmt.Errorf("within the answer's head %q: %w", t.buf[:have], eofAsUnexpected(err))
+		}
+		end = bytes.Index(t.buf[:have], crlfcrlf)
+	}
+	status, length, err := parseResponseHeader(t.buf[:end])
+	if err != nil {
+		return nil, err
+	}
+	if status != r.WantStatus || length != r.WantLength {
+		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
+			r.WantLength, t.buf[:have])
+	}
+	return t.buf[end+len(crlfcrlf) : have], nil
+}
+
+// readBody reads and checks the rest of the response body for r. The argument
+// first is the part of the body that has already been read.
+func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
+	if int64(len(bodyStart)) > r.WantLength {
+		return fmt.Errorf("%d bytes after the answer's end", int64(len(bodyStart))-r.WantLength)
+	}
+	if r.WantBody != nil {
+		got := bytes.Clone(bodyStart)
+		rest := make([]byte, r.WantLength-int64(len(bodyStart)))
+		if _, err := io.ReadFull(t.stream, rest); err != nil {
+			return fmt.Errorf("within the answer's body: %w", eofAsUnexpected(err))
+		}
+		if got = append(got, rest...); !bytes.Equal(got, r.WantBody) {
+			return fmt.Errorf("answer %q, want %q", got, r.WantBody)
+		}
+		return nil
+	}
+	left := r.WantLength - int64(len(bodyStart))
+	buf := t.buf
+	if left > int64(len(buf)) {
+		buf = make([]byte, 64<<10)
+	}
+	began := time.Now()
+	for left > 0 {
+		n, err := t.stream.Read(buf[:min(left, int64(len(buf)))])
+		left -= int64(n)
+		if err != nil {
+			return fmt.Errorf("%d bytes before the answer's end: %w", left, eofAsUnexpected(err))
+		}
+		if r.ReadBytesPerSecond > 0 {
+			due := time.Duration(float64(r.WantLength-left) / float64(r.ReadBytesPerSecond) * float64(time.Second))
+			time.Sleep(due - time.Since(began))
+		}
+	}
+	return nil
+}
+
+// Echo sends message and verifies that the same bytes are returned.
+func (t *Tunnel) Echo(message []byte) error {
+	if _, err := t.stream.Write(message); err != nil {
+		return err
+	}
+	if len(t.buf) < len(message) {
+		t.buf = make([]byte, len(message))
+	}
+	got := t.buf[:len(message)]
+	if _, err := io.ReadFull(t.stream, got); err != nil {
+		return eofAsUnexpected(err)
+	}
+	if !bytes.Equal(got, message) {
+		return fmt.Errorf("answer %q, want %q", got, message)
+	}
+	return nil
+}
+
+// Close half-closes the tunnel, as a client does after its last response, and
+// waits for the proxy to close its side.
+func (t *Tunnel) Close() error {
+	if err := t.stream.CloseWrite(nil); err != nil {
+		return err
+	}
+	var b [1]byte
+	switch n, err := t.stream.Read(b[:]); {
+	case n > 0:
+		return errors.New("bytes after the last answer")
+	case errors.Is(err, io.EOF):
+		return nil
+	default:
+		return ignoreBenignReset(err)
+	}
+}
+
+// ignoreBenignReset returns nil if err is a NO_ERROR or CANCEL reset from the
+// proxy, and err otherwise. A proxy may close a tunnel that way when no request
+// is in flight.
+func ignoreBenignReset(err error) error {
+	var reset *message.ResetError
+	if errors.As(err, &reset) && reset.Remote && (reset.Code == message.NoError || reset.Code == message.Cancel) {
+		return nil
+	}
+	var strict *hbonepeer.ResetError
+	if errors.As(err, &strict) && (strict.Code == http2.ErrCodeNo || strict.Code == http2.ErrCodeCancel) {
+		return nil
+	}
+	return err
+}
+
+// Reset aborts the tunnel with the error code CANCEL.
+func (t *Tunnel) Reset() { t.stream.Reset(message.Cancel) }
+
+func eofAsUnexpected(err error) error {
+	if errors.Is(err, io.EOF) {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+var (
+	crlfcrlf            = []byte("\r\n\r\n")
+	contentLengthPrefix = []byte("content-length:")
+)
+
+// parseResponseHeader returns the status and the Content-Length of the response
+// header block h. It ignores all other headers.
+func parseResponseHeader(h []byte) (status int, length int64, err error) {
+	line, rest, _ := bytes.Cut(h, crlfcrlf[:2])
+	if len(line) < 12 || !bytes.HasPrefix(line, []byte("HTTP/1.1 ")) {
+		return 0, 0, fmt.Errorf("status line %q", line)
+	}
+	if status, err = strconv.Atoi(string(line[9:12])); err != nil {
+		return 0, 0, fmt.Errorf("status line %q", line)
+	}
+	for len(rest) > 0 {
+		line, rest, _ = bytes.Cut(rest, crlfcrlf[:2])
+		if len(line) > len(contentLengthPrefix) &&
+			bytes.EqualFold(line[:len(contentLengthPrefix)], contentLengthPrefix) {
+			length, err = strconv.ParseInt(string(bytes.TrimSpace(line[len(contentLengthPrefix):])), 10, 64)
+			return status, length, err
+		}
+	}
+	return 0, 0, fmt.Errorf("no content-length in %q", h)
+}

@@ -1,0 +1,323 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// A Lab is the environment for measurements. It holds the identities and the
+// loopback addresses that belong to this process.
+type Lab struct {
+	// Warmup is how long the load runs before a measurement, and
+	// MeasureDuration is the duration of the measurement.
+	Warmup, MeasureDuration time.Duration
+	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
+	// proxy may use all CPUs.
+	ProxyCPUs []int
+	// ProfileDir is the directory for the profiles of proxies that support
+	// profiling: a CPU profile of the measurement window and a heap profile
+	// taken at its end. Profiling adds overhead to the proxy. If ProfileDir is
+	// empty, no profiles are taken.
+	ProfileDir string
+
+	ca                    *testmesh.CA
+	client, pod, waypoint *testmesh.Identity
+	deniedClient          *testmesh.Identity // denied when MatchPrincipal is set
+	loopbackAddr          func(host byte) netip.Addr
+}
+
+// NewLab returns a Lab with a new CA, a warm-up of one second and a window of
+// three seconds.
+func NewLab() (*Lab, error) {
+	ca, err := testmesh.NewCA()
+	if err != nil {
+		return nil, err
+	}
+	l := &Lab{Warmup: time.Second, MeasureDuration: 3 * time.Second, ca: ca}
+	for account, id := range map[string]**testmesh.Identity{
+		"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.deniedClient,
+	} {
+		if *id, err = ca.Issue("default", account); err != nil {
+			return nil, err
+		}
+	}
+	// All of 127.0.0.0/8 is loopback on Linux. Deriving a subnet from the
+	// process ID lets several labs run on one machine.
+	pid := os.Getpid()
+	l.loopbackAddr = func(host byte) netip.Addr {
+		return netip.AddrFrom4([4]byte{127, 64 | byte(pid>>8&63), byte(pid), host})
+	} // truncation is intended
+	return l, nil
+}
+
+// A Sample is one measurement of one benchmark scenario with one proxy. Fields
+// that do not apply to the scenario are zero.
+type Sample struct {
+	Scenario  string    `json:"row"`
+	ProxyName string    `json:"subject"`
+	Round     int       `json:"round"`
+	StartTime time.Time `json:"at"`
+
+	Requests        uint64  `json:"requests,omitempty"`
+	DurationSeconds float64 `json:"seconds,omitempty"`
+	RequestsPerSec  float64 `json:"requests_per_second,omitempty"`
+	CPUMicrosPerReq float64 `json:"cpu_us_per_request,omitempty"` // proxy user and system time
+	P50Micros       float64 `json:"p50_us,omitempty"`
+	P99Micros       float64 `json:"p99_us,omitempty"`
+	P999Micros      float64 `json:"p999_us,omitempty"`
+	// GeneratorDelayP99Micros is the part of the open-loop latency that the
+	// load generator causes, in microseconds.
+	GeneratorDelayP99Micros float64 `json:"generator_late_p99_us,omitempty"`
+
+	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // body throughput
+	CPUMicrosPerMegabyte float64 `json:"cpu_us_per_mb,omitempty"`
+
+	AllocsPerReq float64 `json:"allocs_per_request,omitempty"` // if the proxy reports allocations
+	// TwoCoreSpeedup is the throughput on two cores divided by the throughput
+	// on one.
+	TwoCoreSpeedup float64 `json:"scaling,omitempty"`
+
+	// TransferSeconds is the time to transfer a body through the proxy over a
+	// high-latency link. DirectTransferSeconds is the time for the same
+	// transfer without a proxy between the client and the pod.
+	TransferSeconds       float64 `json:"far_s,omitempty"`
+	DirectTransferSeconds float64 `json:"far_direct_s,omitempty"`
+
+	// From process start until ready.
+	ReadySeconds    float64 `json:"ready_s,omitempty"`
+	ReadyCPUSeconds float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
+	// From endpoint push until applied.
+	EndpointChangeMillis float64 `json:"endpoint_change_ms,omitempty"`
+	// From service push to first response.
+	ServiceAddMillis float64 `json:"service_added_ms,omitempty"`
+
+	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // proxy usage, in percent of one CPU
+	// LoadCPUPercent is the usage of the load generator and the backend, in
+	// percent of one CPU.
+	LoadCPUPercent float64 `json:"load_percent,omitempty"`
+	// OtherCPUPercent is the usage of the proxy's CPUs by unrelated processes.
+	// It indicates how noisy the machine is.
+	OtherCPUPercent float64 `json:"other_percent,omitempty"`
+
+	Memory proxyproc.MemoryUsage `json:"memory"`
+	// Total HBONE connections to the pod.
+	UpstreamConnections int64 `json:"upstream_connections"`
+	// Total CONNECTs that the pod accepted.
+	UpstreamTunnels int64 `json:"upstream_tunnels"`
+}
+
+// A measurement holds the state of one benchmark scenario that is being run
+// against one proxy process.
+type measurement struct {
+	lab            *Lab
+	proxyCPUs      []int // the proxy's CPUs; empty means all
+	sharesLoadCPUs bool  // the load also runs on some of cpus
+	proxy          proxyproc.Proxy
+	target         load.Target
+	request        *load.Request
+	conns          []*load.Conn
+	sample         *Sample
+
+	startUsage, endUsage resourceUsage
+	err                  error // errors from readResourceUsage
+	profileFetches       sync.WaitGroup
+}
+
+type resourceUsage struct {
+	proxyCPU, loadGeneratorCPU, busyCPU time.Duration
+	allocs                              uint64
+}
+
+// Measure starts a proxy of kind s, checks that it responds correctly, and runs
+// the benchmark scenario row against it. It returns a [*SkipError] if the
+// scenario cannot be measured on this machine or with that proxy.
+func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
+	if scenario.customMeasure != nil {
+		return scenario.customMeasure(ctx, l, s, scenario)
+	}
+	return l.measureOnCPUs(ctx, s, scenario, l.ProxyCPUs, false)
+}
+
+// measureOnCPUs runs row with the proxy pinned to cpus. If shared is true, the
+// load generator also runs on some of those CPUs.
+func (l *Lab) measureOnCPUs(
+	ctx context.Context, s proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
+) (sample *Sample, err error) {
+	ctx, cancel := context.WithTimeout(ctx, l.Warmup+l.MeasureDuration+5*time.Minute)
+	defer cancel()
+	c := testmesh.Config{
+		ListenIP: l.loopbackAddr(3), PodIP: l.loopbackAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}),
+		Policy: scenario.Policy, PortProtocol: scenario.PortProtocol,
+	}
+	b, err := backend.Start(netip.AddrPortFrom(c.PodIP, testmesh.HBONEPort).String(),
+		netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(),
+		l.pod.TLSConfig(l.waypoint.SPIFFE))
+	if err != nil {
+		return nil, err
+	}
+	defer b.Close()
+	target := load.Target{
+		Addr: c.HBONEAddress(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE), Authority: c.Authority(),
+		Host:      "helloworld:8080",
+		LocalAddr: &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
+	}
+	get := defaultRequest(target)
+	if scenario.UseJWT {
+		if err := addJWTAuthentication(&c, get); err != nil {
+			return nil, err
+		}
+	}
+	if scenario.addFilter != nil {
+		e := filterSetup{
+			isEnvoy: s.IsStockEnvoy, config: &c, target: target, request: get, backend: b,
+			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
+		}
+		defer e.close()
+		if err := scenario.addFilter(ctx, &e); err != nil {
+			return nil, err
+		}
+	}
+	setup := proxyproc.ProxySetup{
+		Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1), CPUs: cpus,
+	}
+	sinks, err := l.startTelemetrySinks(scenario, &setup)
+	if err != nil {
+		return nil, err
+	}
+	defer sinks.close()
+	if reason := s.UnsupportedReason(setup); reason != "" {
+		return nil, &SkipError{Scenario: scenario.Name, ProxyName: s.Name, Reason: reason}
+	}
+	proxy, err := s.Start(ctx, setup)
+	if err != nil {
+		return nil, errors.Join(err, sinks.stdoutError())
+	}
+	defer func() {
+		if stopped := proxy.Stop(); stopped != nil {
+			err = errors.Join(err, stopped)
+		}
+	}()
+	if sharedWithLoad {
+		// Raise the load generator's priority, so that the time it waits for a
+		// CPU is not attributed to the proxy. Without permission to do so, the
+		// result is worse than it should be.
+		_ = proxyproc.SetHighPriority(true)
+		defer func() { _ = proxyproc.SetHighPriority(false) }()
+	}
+	se := &measurement{
+		lab: l, proxyCPUs: cpus, sharesLoadCPUs: sharedWithLoad, proxy: proxy, target: target, request: get,
+		sample: &Sample{Scenario: scenario.Name, ProxyName: s.Name, StartTime: time.Now().UTC()},
+	}
+	defer func() { load.CloseAll(se.conns) }()
+	if err := se.warmUp(ctx, scenario.warmUp); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()),
+			sinks.stdoutError())
+	}
+	runtime.GC() // collect setup garbage before the run
+	err = scenario.runLoad(ctx, se)
+	se.profileFetches.Wait()
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(se.err, b.Err(), sinks.waitForDelivery(ctx, b.Requests())); err != nil {
+		return nil, err
+	}
+	if se.sample.Memory == (proxyproc.MemoryUsage{}) {
+		if se.sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
+			return nil, err
+		}
+	}
+	se.sample.UpstreamConnections, se.sample.UpstreamTunnels = b.Connections(), b.Tunnels()
+	return se.sample, nil
+}
+
+func (s *measurement) loadWindow() load.MeasurementWindow {
+	return load.MeasurementWindow{
+		Warmup: s.lab.Warmup, Duration: s.lab.MeasureDuration,
+		OnStart: func() { s.startProfile("profile", s.lab.MeasureDuration); s.startUsage = s.readResourceUsage() },
+		OnEnd:   func() { s.endUsage = s.readResourceUsage(); s.startProfile("heap", 0) },
+	}
+}
+
+// startProfile fetches and saves a profile of the proxy in the background.
+func (s *measurement) startProfile(kind string, length time.Duration) {
+	s.profileFetches.Go(func() { s.lab.saveProfile(s.proxy, s.sample, kind, length) })
+}
+
+// saveProfile fetches a profile from proxy and writes it to l.ProfileDir. It
+// does nothing if ProfileDir is empty or the proxy does not support profiling.
+func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, length time.Duration) {
+	p, ok := proxy.(proxyproc.Profiler)
+	if !ok || l.ProfileDir == "" {
+		return
+	}
+	name := filepath.Join(l.ProfileDir, sample.ProxyName+"-"+sample.Scenario+"."+kind+".pprof")
+	text, err := p.Profile(kind, length)
+	if err == nil {
+		err = os.WriteFile(name, text, 0o644) // not sensitive
+	}
+	if err != nil {
+		slog.Warn("no profile", "kind", kind, "error", err)
+	}
+}
+
+func (s *measurement) readResourceUsage() (u resourceUsage) {
+	var errs [4]error
+	u.proxyCPU, errs[0] = proxyproc.CPUTime(s.proxy.PID())
+	// Includes external load generators.
+	u.loadGeneratorCPU, errs[1] = proxyproc.CPUTimeWithChildren(os.Getpid())
+	u.busyCPU, errs[2] = proxyproc.CPUBusyTime(s.proxyCPUs)
+	if a, ok := s.proxy.(proxyproc.AllocationCounter); ok {
+		u.allocs, errs[3] = a.Allocations()
+	}
+	s.err = errors.Join(append(errs[:], s.err)...)
+	return u
+}
+
+var errNoResponses = errors.New("not one request was answered in time")
+
+// recordResult fills in the sample from the load result r. It returns err if
+// that is non-nil, and errNoResponses if no request completed.
+func (s *measurement) recordResult(r *load.Result, err error) error {
+	if err != nil {
+		return err
+	}
+	if r.Requests == 0 {
+		return errNoResponses
+	}
+	micros := func(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
+	percent := func(d time.Duration) float64 { return 100 * d.Seconds() / r.Elapsed.Seconds() }
+	o := s.sample
+	o.Requests, o.DurationSeconds, o.RequestsPerSec = r.Requests, r.Elapsed.Seconds(), r.RequestsPerSecond()
+	proxy := s.endUsage.proxyCPU - s.startUsage.proxyCPU
+	o.CPUMicrosPerReq = micros(proxy) / float64(r.Requests)
+	o.P50Micros, o.P99Micros, o.P999Micros = micros(r.Latency.Quantile(0.5)), micros(r.Latency.Quantile(0.99)),
+		micros(r.Latency.Quantile(0.999))
+	if r.ScheduleDelay != nil {
+		o.GeneratorDelayP99Micros = micros(r.ScheduleDelay.Quantile(0.99))
+	}
+	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.Requests)
+	o.ProxyCPUPercent, o.LoadCPUPercent = percent(proxy),
+		percent(s.endUsage.loadGeneratorCPU-s.startUsage.loadGeneratorCPU)
+	if len(s.proxyCPUs) > 0 { // otherwise the load would count as noise
+		o.OtherCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
+		if s.sharesLoadCPUs {
+			o.OtherCPUPercent -= o.LoadCPUPercent
+		}
+	}
+	return nil
+}

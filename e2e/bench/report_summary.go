@@ -1,0 +1,174 @@
+package bench
+
+import (
+	"reflect"
+	"slices"
+	"time"
+)
+
+// A Report holds all results of a run. It is saved as JSON.
+type Report struct {
+	Machine        Machine      `json:"machine"`
+	ProxyNames     []string     `json:"subjects"`
+	ReferenceProxy string       `json:"reference"` // the subject that ratios refer to
+	Samples        []*Sample    `json:"samples"`
+	Summary        []Summary    `json:"summary"`
+	CostGrowth     []CostGrowth `json:"growth,omitempty"`
+	// Skipped lists the requested rows that could not be measured, each with
+	// its reason.
+	Skipped []*SkipError `json:"left_out,omitempty"`
+}
+
+// A Summary holds the results of one row for one proxy: the medians of its
+// rounds, and the medians of its per-round ratios to the reference proxy. Each
+// ratio compares two consecutive measurements from the same round, so a machine
+// whose speed changes from minute to minute affects both alike.
+type Summary struct {
+	Scenario         string  `json:"row"`
+	ProxyName        string  `json:"subject"`
+	Rounds           int     `json:"rounds"`
+	Median           Sample  `json:"median"`
+	CPURatio         float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
+	RequestRateRatio float64 `json:"rate_ratio,omitempty"`
+	P99LatencyRatio  float64 `json:"p99_ratio,omitempty"`
+	// Resident memory, or peak for downloads.
+	MemoryRatio float64 `json:"memory_ratio,omitempty"`
+
+	samples []*Sample
+}
+
+// RoundCount returns the number of samples that r holds for the benchmark
+// scenario named by row and the proxy named by subject.
+func (r *Report) RoundCount(scenarioName, proxyName string) int {
+	n := 0
+	for _, s := range r.Samples {
+		if s.Scenario == scenarioName && s.ProxyName == proxyName {
+			n++
+		}
+	}
+	return n
+}
+
+// Summarize computes r.Summary from r.Samples.
+func (r *Report) Summarize() {
+	r.Summary = nil
+	type key struct{ scenarioName, proxyName string }
+	groups := map[key][]*Sample{}
+	var order []key
+	for _, s := range r.Samples {
+		k := key{s.Scenario, s.ProxyName}
+		if groups[k] == nil {
+			order = append(order, k)
+		}
+		groups[k] = append(groups[k], s)
+	}
+	medians := map[key]Sample{}
+	for k, g := range groups {
+		medians[k] = medianSample(g)
+	}
+	for _, k := range order {
+		m := medians[k]
+		s := Summary{
+			Scenario: k.scenarioName, ProxyName: k.proxyName, Rounds: len(groups[k]), Median: m, samples: groups[k],
+		}
+		if k.proxyName != r.ReferenceProxy {
+			own, ref := groups[k], groups[key{k.scenarioName, r.ReferenceProxy}]
+			of := func(f func(*Sample) float64) float64 {
+				return medianOfPairedRounds(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
+			}
+			s.CPURatio = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
+			s.RequestRateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
+			s.P99LatencyRatio = of(func(s *Sample) float64 { return s.P99Micros })
+			s.MemoryRatio = of(func(s *Sample) float64 { return float64(reportedMemory(s)) })
+		}
+		r.Summary = append(r.Summary, s)
+	}
+}
+
+// medianOfPairedRounds applies f to the samples of a and b from each round and
+// returns the median of the results. It returns 0 if no round has both samples.
+func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
+	var all []float64
+	for i := range min(len(a), len(b)) {
+		all = append(all, f(a[i], b[i]))
+	}
+	if len(all) == 0 {
+		return 0
+	}
+	return sortedMedian(all)
+}
+
+func ratio(a, b float64) float64 {
+	if b == 0 {
+		return 0
+	}
+	return a / b
+}
+
+// reportedMemory returns the memory usage to report for s, in bytes. This is
+// the peak if the row transferred bodies, because usage during the transfer
+// matters there, and the resident memory otherwise.
+func reportedMemory(s *Sample) int64 {
+	if s.GigabitsPerSecond > 0 {
+		return s.Memory.Peak
+	}
+	return s.Memory.Resident
+}
+
+// medianSample returns a sample in which each numeric field is the median of
+// that field in g. It uses reflection, so a field added to Sample is included
+// automatically.
+func medianSample(g []*Sample) Sample {
+	m := Sample{Scenario: g[0].Scenario, ProxyName: g[0].ProxyName, StartTime: g[0].StartTime}
+	values := make([]reflect.Value, len(g))
+	for i, s := range g {
+		values[i] = reflect.ValueOf(s).Elem()
+	}
+	setFieldMedians(reflect.ValueOf(&m).Elem(), values)
+	m.Round = 0
+	return m
+}
+
+func setFieldMedians(out reflect.Value, from []reflect.Value) {
+	fields := func(i int) []reflect.Value {
+		f := make([]reflect.Value, len(from))
+		for k, v := range from {
+			f[k] = v.Field(i)
+		}
+		return f
+	}
+	for i := range out.NumField() {
+		switch f := out.Field(i); f.Kind() {
+		case reflect.Float64:
+			f.SetFloat(median(fields(i), reflect.Value.Float))
+		case reflect.Int, reflect.Int64:
+			f.SetInt(median(fields(i), reflect.Value.Int))
+		case reflect.Uint64:
+			f.SetUint(median(fields(i), reflect.Value.Uint))
+		case reflect.Struct:
+			if f.Type() != reflect.TypeFor[time.Time]() {
+				setFieldMedians(f, fields(i))
+			}
+		default: // strings have no median
+		}
+	}
+}
+
+// median returns the median of f applied to each element of g. For an even
+// number of elements, it is the mean of the two middle values.
+func median[T float64 | int64 | uint64](g []reflect.Value, f func(reflect.Value) T) T {
+	all := make([]T, len(g))
+	for i, v := range g {
+		all[i] = f(v)
+	}
+	return sortedMedian(all)
+}
+
+func sortedMedian[T float64 | int64 | uint64](all []T) T {
+	slices.Sort(all)
+	n := len(all)
+	if n%2 == 1 {
+		return all[n/2]
+	}
+	return (all[n/2-1] + all[n/2]) / 2
+}

@@ -1,0 +1,61 @@
+package chart
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"reflect"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/charts"
+)
+
+// TestAllValuesCanBeOverridden verifies that testdata/every.yaml changes every
+// value of the chart, and that the chart renders with those values.
+func TestAllValuesCanBeOverridden(t *testing.T) {
+	values, err := os.ReadFile("testdata/every.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw, err := fs.ReadFile(charts.Waypoint(), "values.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var defaults, overrides map[string]any
+	if err := yaml.Unmarshal(raw, &defaults); err != nil {
+		t.Fatal(err)
+	}
+	if err := yaml.Unmarshal(values, &overrides); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range unchangedValuePaths("", defaults, overrides) {
+		t.Error("not changed in testdata/every.yaml:", path)
+	}
+	_, objects := mustRender(t, string(values))
+	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 ||
+		len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
+		t.Errorf("got %+v", objects)
+	}
+}
+
+// unchangedValuePaths returns the paths of the Helm values that the map changed
+// does not override. These are the values in defaults that are missing from
+// that map or have the same value there.
+func unchangedValuePaths(path string, defaults, overrides any) (paths []string) {
+	d, ok := defaults.(map[string]any)
+	if c, both := overrides.(map[string]any); ok && both && len(d) > 0 {
+		for key, value := range d {
+			paths = append(paths, unchangedValuePaths(fmt.Sprintf("%s/%s", path, key), value, c[key])...)
+		}
+		return paths
+	}
+	if path == "/defaults/proxyMetadata/ISTIO_META_ENABLE_HBONE" {
+		return nil // a waypoint requires HBONE
+	}
+	if overrides == nil || reflect.DeepEqual(defaults, overrides) {
+		return []string{path}
+	}
+	return nil
+}

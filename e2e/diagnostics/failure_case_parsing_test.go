@@ -1,0 +1,115 @@
+package diagnostics
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A failureTable is one file of testdata. It holds a mesh, the manifests to
+// apply once the mesh is running, and the expected failures.
+type failureTable struct {
+	meshConfig, manifests string
+	manifestsAfterStart   string
+	dnsNames              map[string][]string
+	cases                 []failureCase
+}
+
+// A failureCase describes one kind of failure:
+//
+//	A Service whose selector matches no pod.
+//	ask      GET orders:80/ => 503
+//	cause    no_endpoints
+//	reason   its selector matches no pod
+//	look at  selector of Service orders.default
+//
+// Each "ask" line is a request in the fixture format of package fake, and there
+// may be several. The "reason" and "look at" lines are substrings of the
+// proxy's report. A denial has a "policy" line instead of "cause", and a
+// configuration problem has a "problem" line.
+type failureCase struct {
+	title                               string
+	requests                            []string
+	cause, denyingPolicy, configProblem string
+	reason, hint                        string
+	// applicationStatus is the status of a response that the application sent,
+	// for rows that are neither failures nor denials.
+	applicationStatus string
+	// service, if set, is the Service that the client called, as
+	// NAME.NAMESPACE. The log, /top and /tap must all show the request under
+	// it.
+	service string
+	// backend and rewrittenPath are what /tap must show next to the request.
+	backend, rewrittenPath string
+}
+
+func readFailureTable(t *testing.T, path string) (f failureTable) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	testutil.NoError(t, err)
+	sections := strings.Split("\n"+string(text), "\n-- ")
+	for _, s := range sections[1:] {
+		name, body, _ := strings.Cut(s, "\n")
+		switch name {
+		case "mesh":
+			f.meshConfig = body
+		case "manifests":
+			f.manifests = body
+		case "apply":
+			f.manifestsAfterStart = body
+		case "names":
+			f.dnsNames = map[string][]string{}
+			for line := range strings.Lines(body) {
+				if words := strings.Fields(line); len(words) > 0 {
+					f.dnsNames[words[0]] = words[1:]
+				}
+			}
+		case "troubles":
+			for block := range strings.SplitSeq(strings.TrimSpace(body), "\n\n") {
+				f.cases = append(f.cases, parseFailureCase(t, block))
+			}
+		default:
+			t.Fatalf("%s: no section is called %q", path, name)
+		}
+	}
+	return f
+}
+
+func parseFailureCase(t *testing.T, block string) (r failureCase) {
+	t.Helper()
+	for line := range strings.Lines(block) {
+		line = strings.TrimSpace(line)
+		set := func(name string, value *string) bool {
+			rest, ok := strings.CutPrefix(line, name+" ")
+			if ok {
+				*value = strings.TrimSpace(rest)
+			}
+			return ok
+		}
+		request := ""
+		switch {
+		case set("ask", &request):
+			r.requests = append(r.requests, request)
+		case set("cause", &r.cause), set("policy", &r.denyingPolicy), set("problem", &r.configProblem),
+			set("reason", &r.reason),
+			set("look at", &r.hint):
+		case set("application", &r.applicationStatus), set("service", &r.service), set("backend", &r.backend),
+			set("rewritten", &r.rewrittenPath):
+		case r.title == "":
+			r.title = strings.TrimSuffix(line, ".")
+		default:
+			t.Fatalf("%q says nothing in %q", line, block)
+		}
+	}
+	if r.reason == "" || r.cause+r.denyingPolicy+r.configProblem+r.applicationStatus == "" {
+		t.Fatalf("%q has no reason, or nothing that it is about", block)
+	}
+	return r
+}
+
+func (r *failureCase) String() string {
+	return fmt.Sprintf("%s: %s", r.cause+r.denyingPolicy+r.configProblem+r.applicationStatus, r.title)
+}

@@ -1,0 +1,218 @@
+package diagnostics
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+func TestMain(m *testing.M) {
+	for _, s := range istiolog.Scopes() { // istiod's logs are verbose
+		s.SetOutputLevel(istiolog.NoneLevel)
+	}
+	code := m.Run()
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
+	os.Exit(code)
+}
+
+// TestFailureReportsAgree verifies, for each row in testdata, that the client's
+// status, the log, /top and the metrics report the same cause and the same
+// hint.
+func TestFailureReportsAgree(t *testing.T) {
+	files, err := filepath.Glob("testdata/*.txt")
+	testutil.NoError(t, err)
+	if len(files) == 0 {
+		t.Fatal("there is no table")
+	}
+	keys := httptest.NewServer(http.NotFoundHandler()) // a JWKS endpoint that always returns 404
+	t.Cleanup(keys.Close)
+	old, oldFile := newExpiredCert(t)
+	misbehavingImages["expired"] = tlsServerImage(old)
+	manifests := strings.NewReplacer("{keys}", keys.URL, "{expired}", oldFile)
+	// These placeholders make request headers exceed the size limit or the
+	// count limit.
+	var many strings.Builder
+	for i := range 101 {
+		fmt.Fprintf(&many, " x-%d:y", i)
+	}
+	requestReplacer := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String(),
+		"{other audience}", bearerTokenHeader(`"aud":"other"`), "{future}",
+		bearerTokenHeader(`"aud":"shop","nbf":4102444800`))
+	for _, path := range files {
+		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
+			f, log := readFailureTable(t, path), &logRecorder{}
+			m := fake.Start(t, fake.Options{
+				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsNames,
+				Images:     misbehavingImages,
+				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
+			})
+			w := &observedMesh{m, log, startAdmin(t, m.Waypoint)}
+			if f.manifestsAfterStart != "" {
+				m.Istiod.Apply(f.manifestsAfterStart)
+			}
+			for _, r := range f.cases {
+				t.Run(r.String(), func(t *testing.T) {
+					live := w.watchFailedRequests(t)
+					for _, line := range r.requests {
+						m.Do(t, requestReplacer.Replace(line))
+					}
+					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&r) })
+					if r.service != "" {
+						w.checkServiceAttribution(t, &r, live)
+					}
+				})
+			}
+		})
+	}
+}
+
+// An observedMesh is a mesh together with its waypoint's log and admin server.
+type observedMesh struct {
+	mesh  *fake.Mesh
+	log   *logRecorder
+	admin *admin.Server
+}
+
+// checkFailureReports returns an error that names the first source that does
+// not report the failure as r describes it. The sources are the log, /top and
+// the metrics.
+func (w *observedMesh) checkFailureReports(r *failureCase) error {
+	var top admin.TopSnapshot
+	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
+		return err
+	}
+	metrics := string(w.httpGet(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
+	matchesRow := func(reason, lookAt string) bool {
+		return strings.Contains(reason, r.reason) && strings.Contains(lookAt, r.hint)
+	}
+	var logged, series string
+	shown := false
+	switch {
+	case r.cause != "":
+		logged, series = " failed\" .* cause="+r.cause+" ", `waypoint_failures_total{cause="`+r.cause+`"}`
+		for _, f := range top.Failures {
+			shown = shown || f.Cause.String() == r.cause && matchesRow(f.Reason, f.TroubleshootingHint)
+		}
+	case r.denyingPolicy != "":
+		logged, series = " denied\" .* policy="+r.denyingPolicy+" ",
+			`waypoint_authz_decisions_total{policy="`+r.denyingPolicy+`"`
+		shown = slices.ContainsFunc(top.Policies, func(p admin.PolicyDecisionCount) bool {
+			return p.Policy == r.denyingPolicy && p.Result == "denied" && p.Decisions > 0
+		})
+	case r.applicationStatus != "":
+		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
+		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool {
+			return matchesRow(c.Reason, c.TroubleshootingHint)
+		})
+		// Istio's metric has no response flag for a status that the application
+		// sent.
+		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
+			return !strings.Contains(line, `response_code="`+r.applicationStatus+`"`) ||
+				!strings.Contains(line, `response_flags="-"`)
+		}), "")
+	default:
+		logged, series = "problem="+r.configProblem+" ", `waypoint_problems{problem="`+r.configProblem+`"}`
+		for _, p := range top.Problems {
+			shown = shown || string(p.Kind) == r.configProblem && matchesRow(p.Reason, p.Hint)
+		}
+	}
+	if r.service != "" && r.denyingPolicy == "" {
+		logged += ".*service=" + r.service + "."
+	}
+	if !w.log.hasLineWith(append(strings.Split(logged, ".*"), r.reason, r.hint)...) {
+		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.reason, r.hint, w.log)
+	}
+	if !shown {
+		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.Failures,
+			top.Policies, top.Problems)
+	}
+	if !hasNonzeroSeries(metrics, series) {
+		return fmt.Errorf("%s is not above 0", series)
+	}
+	return nil
+}
+
+// hasNonzeroSeries reports whether metrics has a nonzero series that starts
+// with the prefix series. It ignores series with result="allowed".
+func hasNonzeroSeries(metrics, series string) bool {
+	for line := range strings.Lines(metrics) {
+		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") &&
+			!strings.Contains(line, `result="allowed"`) {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *observedMesh) httpGet(addr, path string) []byte {
+	w.mesh.T.Helper()
+	resp, err := http.Get("http://" + addr + path) // a port that the test opened
+	testutil.NoError(w.mesh.T, err)
+	defer func() { _ = resp.Body.Close() }()
+	b, err := io.ReadAll(resp.Body)
+	testutil.NoError(w.mesh.T, err)
+	return b
+}
+
+// startAdmin starts the admin servers of s on free ports.
+func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
+	t.Helper()
+	const any = "127.0.0.1:0"
+	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", LogLevel: new(slog.LevelVar)},
+		admin.Options{
+			AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any,
+			Logger: slog.New(slog.DiscardHandler),
+		})
+	testutil.NoError(t, a.Listen())
+	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
+	t.Cleanup(a.Close)
+	return a
+}
+
+// A logRecorder is an [io.Writer] that records the lines of the proxy's log.
+type logRecorder struct {
+	mu      sync.Mutex
+	entries []string
+}
+
+func (l *logRecorder) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries = append(l.entries, string(bytes.TrimSpace(b)))
+	return len(b), nil
+}
+
+// hasLineWith reports whether a single line contains all of parts. It unescapes
+// the quotes in each line before comparing.
+func (l *logRecorder) hasLineWith(parts ...string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.entries, func(line string) bool {
+		unescaped := strings.ReplaceAll(line, `\"`, `"`)
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(unescaped, part) })
+	})
+}
+
+func (l *logRecorder) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.entries, "\n")
+}

@@ -1,0 +1,227 @@
+// Package oracle is a simple interpreter for Envoy's RBAC protobufs, with the
+// semantics of Envoy 1.40. It shares no code with authz and is not optimized.
+// The differential test verifies it against a real Envoy.
+//
+// Each deliberate difference of authz is a switch, called an [EnvoyDeviation].
+// With all exceptions enabled, the oracle behaves like authz. A disagreement
+// between authz and Envoy is therefore either explained exactly or not at all.
+package oracle
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+)
+
+// An EnvoyDeviation is a bit set of deliberate differences between package
+// authz and Envoy, also called exceptions.
+type EnvoyDeviation uint8
+
+// These are the deliberate differences between package authz and Envoy. The
+// package documentation of authz explains the reasons.
+const (
+	// DeviationRepeatedHeader applies to a header with several lines. To allow
+	// a request, every line must match. To deny it, one line or the joined list
+	// must match. Envoy accepts a match on any line, and sees only the joined
+	// list for [InlineHeaders].
+	DeviationRepeatedHeader EnvoyDeviation = 1 << iota
+	// DeviationUnknownAddress treats an unknown address as inside every range
+	// that denies a request, and outside every range that allows it.
+	DeviationUnknownAddress
+	// DeviationNoCertificate treats a TLS client without a certificate as
+	// unauthenticated.
+	DeviationNoCertificate
+	// DeviationMappedAddress lets an IPv4-mapped IPv6 address, such as
+	// ::ffff:10.0.0.1, possibly match as the IPv4 address too. Envoy matches it
+	// only against IPv6 ranges, although the sender of x-forwarded-for can
+	// choose either form.
+	DeviationMappedAddress
+	// DeviationHostCase ignores the case of a host wherever a possible match is
+	// sufficient, even if the matcher is case-sensitive.
+	DeviationHostCase
+	// DeviationForwardedAddress makes a DENY on remote_ip also match the peer's
+	// address when x-forwarded-for names another client.
+	DeviationForwardedAddress
+
+	// AllDeviations enables every exception, which gives the behavior of authz.
+	AllDeviations = DeviationRepeatedHeader | DeviationUnknownAddress | DeviationNoCertificate |
+		DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
+)
+
+// DeviationNames maps each exception to a short description.
+var DeviationNames = map[EnvoyDeviation]string{
+	DeviationRepeatedHeader:   "a header on several lines",
+	DeviationUnknownAddress:   "an address that is not known",
+	DeviationNoCertificate:    "a TLS client without a certificate",
+	DeviationMappedAddress:    "an IPv4 address in IPv6 form",
+	DeviationHostCase:         "the letters of a host",
+	DeviationForwardedAddress: "the peer behind x-forwarded-for",
+}
+
+// Decide returns the outcome of the filter chain s for the request r. The
+// argument with selects the deviations from Envoy to apply. With no deviations,
+// the outcome is Envoy's.
+func Decide(s *pair.PolicySet, r *authz.Request, deviations EnvoyDeviation) pair.ChainOutcome {
+	a := pair.ChainOutcome{Allowed: true}
+	last := 0
+	for i, f := range s.Filters {
+		last = i
+		out := &a.Filters[i]
+		if f.ShadowRules != nil {
+			out.ShadowPolicy, out.ShadowResult = evaluateRules(f.ShadowRules, r, deviations)
+		}
+		if f.Rules == nil {
+			continue
+		}
+		policy, result := evaluateRules(f.Rules, r, deviations)
+		if result == resultDenied {
+			if policy == "" {
+				policy = "none"
+			}
+			a.Allowed, a.ResponseCodeDetails = false,
+				"rbac_access_denied_matched_policy["+strings.Map(whitespaceToUnderscore, policy)+"]"
+			break
+		}
+		out.MatchedPolicy, out.Result = policy, result
+	}
+	a.ClearUnobservable(last, s.IsNetworkFilter)
+	return a
+}
+
+const resultAllowed, resultDenied = "allowed", "denied"
+
+func whitespaceToUnderscore(c rune) rune {
+	if c < 0x80 && strings.ContainsRune(" \t\n\v\f\r", c) {
+		return '_'
+	}
+	return c
+}
+
+// evaluateRules evaluates the policies of rules in name order. It returns the
+// name of the first matching policy, if any, and the result "allowed" or
+// "denied".
+func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviation) (policy, result string) {
+	certain := rules.GetAction() == rbacv3.RBAC_ALLOW
+	w := evaluator{r, deviations, !certain}
+	for _, name := range slices.Sorted(maps.Keys(rules.GetPolicies())) {
+		p := rules.GetPolicies()[name]
+		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool {
+			return w.matchPermission(m, certain)
+		}) &&
+			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool {
+				return w.matchPrincipal(m, certain)
+			}) {
+			if rules.GetAction() == rbacv3.RBAC_DENY {
+				return name, resultDenied
+			}
+			return name, resultAllowed
+		}
+	}
+	if rules.GetAction() == rbacv3.RBAC_ALLOW {
+		return "", resultDenied
+	}
+	return "", resultAllowed
+}
+
+// An evaluator matches one request against RBAC rules, with a set of deviations
+// from Envoy enabled. Its methods have a boolean parameter named certain, which
+// selects how a deviation resolves an ambiguous condition. If the parameter is
+// true, the condition must certainly match; otherwise a possible match is
+// sufficient. Without deviations, the parameter has no effect.
+type evaluator struct {
+	*authz.Request
+	deviations  EnvoyDeviation
+	isDenyOrLog bool // the action is DENY or LOG
+}
+
+func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
+	switch m := m.GetRule().(type) {
+	case *rbacv3.Permission_AndRules:
+		for _, one := range m.AndRules.GetRules() {
+			if !w.matchPermission(one, certain) {
+				return false
+			}
+		}
+		return true
+	case *rbacv3.Permission_OrRules:
+		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool {
+			return w.matchPermission(one, certain)
+		})
+	case *rbacv3.Permission_NotRule:
+		return !w.matchPermission(m.NotRule, !certain)
+	case *rbacv3.Permission_Any:
+		return true
+	case *rbacv3.Permission_Header:
+		return w.matchHeader(m.Header, certain)
+	case *rbacv3.Permission_UrlPath:
+		return w.matchURLPath(m.UrlPath)
+	case *rbacv3.Permission_UriTemplate:
+		return w.matchTemplate(m.UriTemplate)
+	case *rbacv3.Permission_DestinationIp:
+		return w.matchCIDR(w.Destination.Addr(), m.DestinationIp, certain)
+	case *rbacv3.Permission_DestinationPort:
+		return w.matchPortRange(int32(m.DestinationPort), int32(m.DestinationPort)+1, certain)
+	case *rbacv3.Permission_DestinationPortRange:
+		return w.matchPortRange(m.DestinationPortRange.GetStart(), m.DestinationPortRange.GetEnd(), certain)
+	case *rbacv3.Permission_RequestedServerName:
+		return matchString(m.RequestedServerName, w.ServerName)
+	case *rbacv3.Permission_Metadata:
+		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
+	case *rbacv3.Permission_SourcedMetadata:
+		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
+	}
+	panic(fmt.Sprintf("the oracle does not know %T", m.GetRule()))
+}
+
+func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
+	switch m := m.GetIdentifier().(type) {
+	case *rbacv3.Principal_AndIds:
+		for _, one := range m.AndIds.GetIds() {
+			if !w.matchPrincipal(one, certain) {
+				return false
+			}
+		}
+		return true
+	case *rbacv3.Principal_OrIds:
+		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool {
+			return w.matchPrincipal(one, certain)
+		})
+	case *rbacv3.Principal_NotId:
+		return !w.matchPrincipal(m.NotId, !certain)
+	case *rbacv3.Principal_Any:
+		return true
+	case *rbacv3.Principal_Header:
+		return w.matchHeader(m.Header, certain)
+	case *rbacv3.Principal_UrlPath:
+		return w.matchURLPath(m.UrlPath)
+	case *rbacv3.Principal_SourceIp:
+		return w.matchCIDR(w.SourceIP, m.SourceIp, certain)
+	case *rbacv3.Principal_DirectRemoteIp:
+		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
+	case *rbacv3.Principal_RemoteIp:
+		also := w.isDenyOrLog && !certain && w.deviations&DeviationForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
+		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
+	case *rbacv3.Principal_Authenticated_:
+		return w.matchAuthenticated(m.Authenticated)
+	case *rbacv3.Principal_FilterState:
+		return w.matchFilterState(m.FilterState, certain)
+	case *rbacv3.Principal_Metadata:
+		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
+	case *rbacv3.Principal_SourcedMetadata:
+		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
+	}
+	panic(fmt.Sprintf("the oracle does not know %T", m.GetIdentifier()))
+}
+
+func metadataSource(m *rbacv3.SourcedMetadata) authz.MetadataSource {
+	if m.GetMetadataSource() == rbacv3.MetadataSource_ROUTE {
+		return authz.RouteMetadata
+	}
+	return authz.DynamicMetadata
+}

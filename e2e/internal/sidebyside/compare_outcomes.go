@@ -1,0 +1,142 @@
+package sidebyside
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// object is a JSON object in an xDS configuration.
+
+type jsonObject = map[string]any
+
+// ReadYAML decodes the YAML file into v. It fails the test if the file has a
+// field that v lacks.
+func ReadYAML(t testing.TB, file string, v any) {
+	t.Helper()
+	text, err := os.ReadFile(file) // the path is chosen by the test
+	testutil.NoError(t, err)
+	testutil.NoError(t, yaml.UnmarshalStrict(text, v))
+}
+
+// ToProto converts o, which is a protobuf message in decoded JSON or YAML form,
+// into m.
+func ToProto(o map[string]any, m proto.Message) error {
+	text, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	return protojson.Unmarshal(text, m)
+}
+
+// StaticCluster returns the configuration of a cluster whose only endpoint is
+// address, given as "ip:port". The cluster uses HTTP/2 if http2 is true, and
+// HTTP/1.1 otherwise.
+func StaticCluster(name, address string, http2 bool) map[string]any {
+	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	host, port, _ := net.SplitHostPort(address)
+	n, err := net.LookupPort("tcp", port)
+	if err != nil {
+		panic(err) // the port is numeric
+	}
+	protocol := "http_protocol_options"
+	if http2 {
+		protocol = "http2_protocol_options"
+	}
+	return jsonObject{
+		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+		"typed_extension_protocol_options": jsonObject{
+			options: jsonObject{
+				"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{protocol: jsonObject{}},
+			},
+		},
+		"load_assignment": jsonObject{"cluster_name": name,
+			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+				"address": jsonObject{"socket_address": jsonObject{"address": host, "port_value": n}}}}}}}},
+	}
+}
+
+// ConnectionManager returns the HTTP connection manager in r that handles the
+// service's requests, after removing its tracing and access log settings.
+func ConnectionManager(r *testmesh.Resources) map[string]any {
+	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
+	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
+	delete(hcm, "tracing")
+	delete(hcm, "access_log")
+	return hcm
+}
+
+// A RequestOutcome is the observed result of one request.
+type RequestOutcome struct {
+	Case, Request string
+	// Values holds the values to compare, under keys such as "status", "body"
+	// or a header name.
+	Values map[string]string
+}
+
+// Compare fails the test if the two sides have different outcomes for the same
+// request. It also compares the counters whose names contain one of the strings
+// in counters. The expected differences are listed in file, in the format
+// described at [ExpectedDifferences].
+func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counterSubstrings []string, file string) {
+	t.Helper()
+	known := ReadDifferences(t, file)
+	for i, envoyResult := range outcomes[l.Envoy] {
+		waypointResult := outcomes[l.Waypoint][i]
+		if testing.Verbose() {
+			t.Logf("%s, %s: %.1000v", envoyResult.Case, envoyResult.Request, envoyResult.Values)
+		}
+		for _, key := range slices.Sorted(maps.Keys(envoyResult.Values)) {
+			a, b := l.Envoy.MaskNetworkPrefix(envoyResult.Values[key]),
+				l.Waypoint.MaskNetworkPrefix(waypointResult.Values[key])
+			if a != b && !known.MatchAndMarkSeen(envoyResult.Case, key, a, b) {
+				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.Case, envoyResult.Request, key, a, b)
+			}
+		}
+	}
+	envoyResult, waypointResult := l.Envoy.fetchCounters(counterSubstrings), l.Waypoint.fetchCounters(counterSubstrings)
+	all := maps.Clone(envoyResult)
+	maps.Copy(all, waypointResult)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if a, b := fmt.Sprint(envoyResult[name]),
+			fmt.Sprint(waypointResult[name]); a != b && !known.MatchAndMarkSeen("counters", name, a, b) {
+			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
+		}
+	}
+	known.CheckAllSeen(t)
+}
+
+// fetchCounters returns the proxy's nonzero counters whose names contain one of
+// substrings.
+func (s *Side) fetchCounters(substrings []string) jsonObject {
+	s.t.Helper()
+	text, err := s.Proxy.(interface {
+		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
+	}).AdminRequest(s.t.Context(), http.MethodGet, "/stats")
+	testutil.NoError(s.t, err)
+	out := jsonObject{}
+	for line := range strings.Lines(string(text)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		// istiod ends alt_stat_name with ";" so that Istio's regular
+		// expressions can extract the cluster from a stat name.
+		name = strings.Replace(name, ";.", ".", 1)
+		if value != "0" && slices.ContainsFunc(substrings, func(p string) bool { return strings.Contains(name, p) }) {
+			out[name] = value
+		}
+	}
+	return out
+}

@@ -1,0 +1,81 @@
+package sidebyside
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// ExpectedDifferences is a list of expected differences from Envoy. It is read
+// from a file in which each entry follows a comment with its reason:
+//
+//	# The reason applies to all entries up to the next empty line.
+//	case | key | Envoy's value | gowaypoint's value
+//
+// The case and key are [path.Match] patterns. The value "*" matches any value.
+type ExpectedDifferences struct {
+	file    string
+	entries []*expectedDifference
+}
+
+type expectedDifference struct {
+	line, casePattern, keyPattern, envoyValue, waypointValue string
+	seen                                                     bool
+}
+
+// ReadDifferences reads a file in the format described at
+// [ExpectedDifferences].
+func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
+	t.Helper()
+	text, err := os.ReadFile(file) // the path is chosen by the test
+	testutil.NoError(t, err)
+	all, reason := &ExpectedDifferences{file: file}, false
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSuffix(line, "\n")
+		fields := strings.Split(line, " | ")
+		switch {
+		case strings.HasPrefix(line, "#"):
+			reason = true
+		case line == "":
+			reason = false
+		case len(fields) != 4 || !reason:
+			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
+		default:
+			all.entries = append(all.entries,
+				&expectedDifference{line, fields[0], fields[1], fields[2], fields[3], false})
+		}
+	}
+	return all
+}
+
+// Has reports whether the given difference is listed, and marks the matching
+// entries as seen.
+func (d *ExpectedDifferences) MatchAndMarkSeen(caseName, key, envoyValue, waypointValue string) bool {
+	found := false
+	for _, l := range d.entries {
+		w, err1 := path.Match(l.casePattern, caseName)
+		v, err2 := path.Match(l.keyPattern, key)
+		if err1 != nil || err2 != nil {
+			panic(fmt.Sprint(d.file, ": ", l.line))
+		}
+		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) &&
+			(l.waypointValue == "*" || l.waypointValue == waypointValue) {
+			l.seen, found = true, true
+		}
+	}
+	return found
+}
+
+// CheckAllSeen fails the test if a listed difference was never observed.
+func (d *ExpectedDifferences) CheckAllSeen(t testing.TB) {
+	t.Helper()
+	for _, l := range d.entries {
+		if !l.seen {
+			t.Errorf("%s lists a difference that is none any more: %s", d.file, l.line)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package testmesh
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+)
+
+// Policy describes the service's ALLOW AuthorizationPolicies. They allow
+// requests from the client "default/client" with one method, and deny requests
+// with any other method.
+type Policy struct {
+	// Method is the allowed method. The default is GET.
+	Method string
+	// Count is the number of policies; zero means one. Only the last policy
+	// matches. The earlier ones name other paths and, with MatchPrincipal,
+	// other clients.
+	Count int
+	// UsePathTemplates gives the non-matching policies path templates that
+	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
+	// narrow these down, so they must be evaluated one by one. A path such as
+	// [NearTemplatePath] partially matches each of them.
+	UsePathTemplates bool
+	// MatchPrincipal makes the rules match the client's identity in addition to
+	// the method.
+	MatchPrincipal bool
+}
+
+// ClientSPIFFE is the SPIFFE ID of the client that a [Policy] allows.
+const ClientSPIFFE = "spiffe://cluster.local/ns/default/sa/client"
+
+type jsonObject = map[string]any
+
+// httpRules returns, as JSON, the RBAC rules that istiod generates from p for
+// an HTTP port. There is one RBAC policy per rule, whose permissions and
+// principals are each an AND of ORs.
+func (p Policy) httpRules() ([]byte, error) {
+	return p.encodeRBACRules(func(i int, last bool) []any {
+		allOf := []any{
+			anyOf(jsonObject{
+				"header": jsonObject{
+					"name":         ":method",
+					"string_match": jsonObject{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true},
+				},
+			}),
+		}
+		if !last {
+			allOf = append(allOf, anyOf(p.unmatchedPathRule(i)))
+		}
+		return allOf
+	})
+}
+
+// tcpRules returns, as JSON, the RBAC rules for a TCP port. Rules on methods or
+// paths are omitted for TCP, so all clients are denied unless MatchPrincipal is
+// set.
+func (p Policy) tcpRules() ([]byte, error) {
+	if !p.MatchPrincipal {
+		return []byte("{}"), nil
+	}
+	return p.encodeRBACRules(func(int, bool) []any { return []any{jsonObject{"any": true}} })
+}
+
+func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byte, error) {
+	policies := jsonObject{}
+	n := max(p.Count, 1)
+	for i := range n {
+		name, client := "allow-get", ClientSPIFFE
+		last := i == n-1
+		if !last {
+			name, client = fmt.Sprintf("allow-%05d", i),
+				fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
+		}
+		from := jsonObject{"any": true}
+		if p.MatchPrincipal {
+			from = jsonObject{"or_ids": jsonObject{"ids": []any{jsonObject{"filter_state": jsonObject{
+				"key": "io.istio.peer_principal", "string_match": jsonObject{"exact": client}}}}}}
+		}
+		policies["ns[default]-policy["+name+"]-rule[0]"] = jsonObject{
+			"permissions": []any{jsonObject{"and_rules": jsonObject{"rules": permissions(i, last)}}},
+			"principals":  []any{jsonObject{"and_ids": jsonObject{"ids": []any{from}}}},
+		}
+	}
+	return json.Marshal(jsonObject{"policies": policies})
+}
+
+// NearTemplatePath is a request path that resembles the templates of
+// [Policy.UsePathTemplates] but matches none of them.
+const NearMissRequestPath = "/shop/cart-items/7"
+
+// unmatchedPathRule returns the path rule of the i-th policy, which no request
+// matches.
+func (p Policy) unmatchedPathRule(i int) jsonObject {
+	if !p.UsePathTemplates {
+		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}
+	}
+	return jsonObject{"uri_template": jsonObject{"name": "uri-template", "typed_config": jsonObject{
+		"@type":         "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig",
+		"path_template": fmt.Sprintf("/*/cart-%05d/*", i),
+	}}}
+}
+
+func anyOf(rule jsonObject) jsonObject {
+	return jsonObject{"or_rules": jsonObject{"rules": []any{rule}}}
+}

@@ -1,0 +1,247 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// skippedDocCommands maps the prefix of each documented command that the lab
+// does not run to the reason.
+var skippedDocCommands = map[string]string{
+	"kind create cluster":                            "the lab is the cluster",
+	"kubectl apply --server-side -f https://github.": "the lab has applied the same CRDs, out of the module",
+	"istioctl install": "the lab has applied what it generates, and runs istiod " +
+		"as a process",
+	"make image": "a program takes the image's place; make release opens the " +
+		"image itself",
+	"kind load":                      "the lab has no kind",
+	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/metrics runs Prometheus",
+	"istioctl dashboard":             "it opens a browser, and does not end",
+	"helm install":                   "Helm is not here; the step about the chart has its engine",
+	"helm upgrade":                   "see helm install",
+	"kubectl -n shop rollout status": "it follows helm install",
+	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
+	"waypoint tap ":        "it runs until interrupted; testOperatorCommands tests it",
+	"waypoint dashboard ":  "it runs until interrupted; testOperatorCommands tests it",
+	"kubectl port-forward": "it does not end",
+	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with " +
+		"what is logged",
+	"waypoint apply ": "the step about service accounts does this, and the three that belong " +
+		"to it, with an image that is here",
+	"waypoint status cart-waypoint ": "see waypoint apply",
+	"waypoint canary ":               "see waypoint apply",
+	"waypoint delete ":               "see waypoint apply",
+	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
+		"no pod here",
+}
+
+// allowedExitErrors maps commands to the exit error that they use to report a
+// result, such as a difference or a denied request, rather than a failure.
+var allowedExitErrors = map[string]string{"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1"}
+
+var (
+	docManifestPattern = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
+	docFilePattern     = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
+	docCommandPattern  = regexp.MustCompile(
+		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
+	docRequestPattern = regexp.MustCompile(
+		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
+)
+
+// testGettingStartedGuide runs the commands of
+// docs/getting-started/kubernetes.md in order. If a command has a # comment,
+// its output must contain the text of that comment.
+func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
+	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(stateDir, "page")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range docFilePattern.FindAllStringSubmatch(string(page), -1) {
+		if err := os.WriteFile(filepath.Join(dir, file[1]), []byte(file[2]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace shop --wait=false") })
+	ran := 0
+	for _, line := range extractDocCommands(string(page)) {
+		// This command switches back to Envoy, which the lab does not have, so
+		// run the other pages first.
+		if strings.HasSuffix(line, "proxyImage-") {
+			ran += s.runOtherDocCommands(ctx, t, dir, extractDocCommands(string(page)))
+		}
+		command, want, _ := strings.Cut(line, "    # ")
+		ran += s.checkDocCommand(ctx, t, dir, command, want)
+	}
+	if ran < 15 {
+		t.Errorf("%d commands were found", ran)
+	}
+}
+
+// runOtherDocCommands runs the cluster commands of all other documents against
+// the waypoint from docs/getting-started/kubernetes.md. It skips the commands
+// in guideCommands, which that guide already runs, and returns the number of
+// commands run.
+func (s *meshTest) runOtherDocCommands(
+	ctx context.Context, t *testing.T, dir string, guideCommands []string,
+) (ran int) {
+	pages, err := filepath.Glob("../../docs/*/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The documents assume that the current namespace has the waypoint, as in
+	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
+	// the reader's policies.
+	if out, err := s.Shell(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
+		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
+		t.Fatalf("%s %v", out, err)
+	}
+	defer func() { _, _ = s.Shell(ctx, "kubectl config set-context --current --namespace=default") }()
+	for _, page := range append(pages, "../../README.md", "../../docs/README.md", "../../charts/waypoint/README.md") {
+		if filepath.Base(page) == "kubernetes.md" {
+			continue
+		}
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The policy guides contain invalid policies on purpose, and
+		// TestConsoleExamples in internal/cli runs their examples.
+		if !strings.Contains(filepath.Base(page), "polic") {
+			s.validateManifests(ctx, t, dir, string(text))
+		}
+		for _, line := range extractDocCommands(string(text)) {
+			// Here a comment is not expected output.
+			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(guideCommands, line) {
+				ran += s.checkDocCommand(ctx, t, dir, command, "")
+			}
+		}
+	}
+	return ran
+}
+
+// validateManifests has the API server and istiod's webhook validate a page's
+// example manifests without storing them.
+func (s *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
+	for _, manifest := range docManifestPattern.FindAllStringSubmatch(page, -1) {
+		if err := os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.checkDocCommand(ctx, t, dir, "kubectl apply --dry-run=server -f example.yaml", "(server dry run)")
+	}
+}
+
+// checkDocCommand runs a documented command and checks that its output contains
+// want. It returns 1 if the command ran, or logs the reason and returns 0 if
+// the command is skipped.
+func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
+	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
+	if reason := skipReason(command); reason != "" {
+		t.Logf("NOT RUN: %s\n\t%s", command, reason)
+		return 0
+	}
+	if strings.HasPrefix(command, "waypoint top ") && !strings.Contains(command, "--once") {
+		command += " --once --interval 100ms"
+	}
+	has := strings.Contains
+	if docRequestPattern.MatchString(command) {
+		has = strings.HasSuffix // match the status, not a number in the body
+	}
+	var out string
+	// A reader pastes the commands without pauses, so each gets one attempt.
+	// Only the log is written asynchronously.
+	var timeout time.Duration
+	if strings.HasPrefix(command, "kubectl logs") {
+		timeout = 10 * time.Second
+	}
+	err := pollUntilSuccess(ctx, timeout, func() (err error) {
+		out, err = s.execDocCommand(ctx, dir, command)
+		for prefix, allowedErr := range allowedExitErrors {
+			if err != nil && strings.Contains(command, prefix) && err.Error() == allowedErr {
+				err = nil
+			}
+		}
+		if err == nil && !has(out, want) {
+			err = fmt.Errorf("the output has no %s", want)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatalf("%s\n%s\n%v", command, lastBytes(out, 3000), err)
+	}
+	t.Logf("%s\n%s", command, lastBytes(out, 500))
+	return 1
+}
+
+// extractDocCommands returns the commands on page that need a cluster. It
+// considers only code blocks without a language.
+func extractDocCommands(page string) (lines []string) {
+	language, inside := "", false
+	for _, line := range strings.Split(page, "\n") {
+		if rest, fence := strings.CutPrefix(line, "```"); fence {
+			language, inside = rest, !inside
+			continue
+		}
+		if m := docCommandPattern.FindStringSubmatch(line); m != nil && inside && language == "" {
+			lines = append(lines, m[1])
+		}
+	}
+	return lines
+}
+
+func skipReason(command string) string {
+	for prefix, reason := range skippedDocCommands {
+		if strings.HasPrefix(command, prefix) {
+			return reason
+		}
+	}
+	return ""
+}
+
+// execDocCommand executes a documented command in dir. It sends a curl request
+// through the lab's mesh client instead, because the client pod has no ztunnel
+// to intercept curl's connections.
+func (s *meshTest) execDocCommand(ctx context.Context, dir, command string) (string, error) {
+	request := docRequestPattern.FindStringSubmatch(command)
+	if request == nil {
+		return s.Shell(ctx, "cd "+dir+" && "+command)
+	}
+	clients, err := s.WaitForReadyPods(ctx, "shop", "app=client", 1, 0)
+	if err != nil {
+		return "", err
+	}
+	tunnels, err := s.ClientViaWaypoint(ctx, "shop", clients[0].Name, waypointName)
+	if err != nil {
+		return "", err
+	}
+	defer tunnels.Close()
+	address, err := s.VIP(ctx, "shop", "cart", 80)
+	if err != nil {
+		return "", err
+	}
+	r, err := http.NewRequestWithContext(ctx, request[1], "http://cart"+request[2], http.NoBody)
+	if err != nil {
+		return "", err
+	}
+	response, err := tunnels.HTTP(address, false).Do(r)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	return fmt.Sprintf("%s %d", body, response.StatusCode), err
+}

@@ -1,0 +1,196 @@
+package ztun
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+)
+
+// A Pool opens tunnels with one identity through one next hop, like ztunnel's
+// pool for a workload. It uses its current connection as long as that accepts
+// new streams. Otherwise it dials a new connection, and concurrent callers wait
+// for that dial. It never retries: a CONNECT that is interrupted by a GOAWAY or
+// a closed connection fails. A Pool is safe for concurrent use.
+//
+// A Pool is more lenient than ztunnel in one respect. ztunnel has a gap of a
+// few microseconds between checking a connection and using it. A GOAWAY in that
+// gap fails the tunnel, which a waypoint cannot prevent. A Pool has no such
+// gap.
+type Pool struct {
+	Identity *Identity
+	// PeerIdentity is the identity that the next hop must have. If it is empty,
+	// any identity in the mesh is accepted.
+	PeerIdentity string
+	// ResolveNextHop returns the IP:15008 address of the next hop. It is called
+	// for every tunnel, because ztunnel learns immediately when an endpoint is
+	// removed. Connections are pooled by address.
+	ResolveNextHop func(context.Context) (string, error)
+	// Dial opens a TCP connection from the pod's network namespace.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// OpenDelay is how long a new tunnel waits before its CONNECT is sent, as
+	// on a busy node. The delay exposes a peer that treats a PING
+	// acknowledgment as proof that no request is in transit.
+	OpenDelay time.Duration
+
+	dialMu sync.Mutex // held while dialing
+
+	mu            sync.Mutex
+	connByAddress map[string]*pooledConn // connections for new tunnels, by address
+	conns         []*pooledConn
+}
+
+type pooledConn struct {
+	*hbonepeer.Conn
+	peerCert *x509.Certificate
+}
+
+// Connect opens a tunnel to authority, an IP:port. If ctx is done before the
+// response arrives, the tunnel stays open and the next hop is not notified. If
+// the next hop rejects the CONNECT, the error is a [hbonepeer.StatusError].
+func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
+	s, err := p.open(ctx, authority)
+	if err == nil {
+		err = s.AwaitResponse()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return tunnelConn{s, authority}, nil
+}
+
+func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
+	address, err := p.ResolveNextHop(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s := p.openOnExistingConn(address, authority); s != nil {
+		return s, nil
+	}
+	p.dialMu.Lock()
+	defer p.dialMu.Unlock()
+	// Another caller dialed in the meantime.
+	if s := p.openOnExistingConn(address, authority); s != nil {
+		return s, nil
+	}
+	c, err := p.connect(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.connByAddress == nil {
+		p.connByAddress = map[string]*pooledConn{}
+	}
+	p.connByAddress[address] = c
+	p.conns = append(p.conns, c)
+	return c.Open(authority)
+}
+
+// openOnExistingConn opens a stream on the current connection to address. It
+// returns nil if there is no such connection or the connection accepts no more
+// streams.
+func (p *Pool) openOnExistingConn(address, authority string) *hbonepeer.Stream {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.connByAddress[address]
+	if c == nil {
+		return nil
+	}
+	s, err := c.Open(authority)
+	if err != nil { // like ztunnel, never reuse a full connection
+		delete(p.connByAddress, address)
+		return nil
+	}
+	return s
+}
+
+func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error) {
+	raw, err := p.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	secured := tls.Client(raw, p.Identity.tlsConfig(p.PeerIdentity))
+	if err := secured.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("HBONE handshake with %s: %w", address, err), raw.Close())
+	}
+	_, leaf := peerOf(secured)
+	c, err := hbonepeer.NewClientConn(secured)
+	if err != nil {
+		return nil, errors.Join(err, raw.Close())
+	}
+	c.HeadersDelay = p.OpenDelay
+	return &pooledConn{c, leaf}, nil
+}
+
+// PeerCertificate returns the certificate that the next hop presented on the
+// most recent connection, or nil if there is no connection.
+func (p *Pool) PeerCertificate() *x509.Certificate {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.conns) == 0 {
+		return nil
+	}
+	return p.conns[len(p.conns)-1].peerCert
+}
+
+// ConnCounts returns the number of connections that have received a GOAWAY and
+// the total number of connections opened.
+func (p *Pool) ConnCounts() (goneAway, all int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		if c.GoAwayReceived() {
+			goneAway++
+		}
+	}
+	return goneAway, len(p.conns)
+}
+
+// RetireConns stops using the current connections for new tunnels, so that the
+// next tunnel performs a new handshake.
+func (p *Pool) RetireConns() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.connByAddress = nil
+}
+
+// Close closes all connections and their tunnels.
+func (p *Pool) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		c.Close()
+	}
+	p.connByAddress, p.conns = nil, nil
+}
+
+// HTTP returns a client that sends every request through a tunnel to authority,
+// regardless of the host in its URL. If keep is true, tunnels are reused;
+// otherwise each request opens a new tunnel.
+func (p *Pool) HTTP(authority string, reuseTunnels bool) *http.Client {
+	return NewHTTPClient(p.Connect, authority, reuseTunnels)
+}
+
+// NewHTTPClient is like [Pool.HTTP] but opens connections with connect.
+func NewHTTPClient(
+	connect func(ctx context.Context, authority string) (net.Conn, error), authority string, reuseTunnels bool,
+) *http.Client {
+	return &http.Client{
+		Timeout: 10 * time.Second,
+		Transport: &http.Transport{
+			DisableKeepAlives: !reuseTunnels,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return connect(ctx, authority)
+			},
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}

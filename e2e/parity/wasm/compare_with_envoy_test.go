@@ -1,0 +1,129 @@
+//go:build envoy
+
+package wasm
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type jsonObject = map[string]any
+
+const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
+
+// configurePlugin inserts the Wasm module before the router filter, and adds
+// the clusters that the plugin calls.
+func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, module string) {
+	t.Helper()
+	module, err := filepath.Abs(module)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
+		sidebyside.StaticCluster("health", health, true))
+	hcm := sidebyside.ConnectionManager(r)
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
+	}) // allow every method
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+		any(jsonObject{"name": "plugin", "typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
+			"config": jsonObject{
+				"name": "plugin", "failure_policy": "FAIL_RELOAD",
+				"configuration": jsonObject{
+					"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello",
+				},
+				"vm_config": jsonObject{
+					"runtime": "envoy.wasm.runtime.v8", "code": jsonObject{"local": jsonObject{"filename": module}},
+				},
+			},
+		}}))
+}
+
+// serveCallout is the handler for the HTTP calls that plugins make.
+func serveCallout(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/deny" {
+		w.Header().Set("X-Why", "because")
+		http.Error(w, "no", http.StatusForbidden)
+		return
+	}
+	body, err := io.ReadAll(r.Body)
+	if err == nil {
+		_, _ = fmt.Fprintf(w, "%s %s %s", r.Method, r.Header.Get("X-Sent"), body)
+	}
+}
+
+// buildGoPlugin compiles the plugin in testdata/go and returns the path of the
+// module.
+func buildGoPlugin(t *testing.T) string {
+	t.Helper()
+	out := filepath.Join(t.TempDir(), "plugin.wasm")
+	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
+	c.Dir, c.Env = "testdata/go",
+		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	if text, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	return out
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var requests map[string][]string
+	sidebyside.ReadYAML(t, "testdata/requests.yaml", &requests)
+	for _, language := range []string{"rust", "go"} {
+		t.Run(language, func(t *testing.T) {
+			module := rustPluginPath
+			if language == "go" {
+				module = buildGoPlugin(t)
+			}
+			lab := sidebyside.Start(t, sidebyside.Options{
+				ServeTunnel: sidebyside.Echo,
+				EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+					l := s.Listen()
+					go func() {
+						_ = http.Serve(l, http.HandlerFunc(serveCallout))
+					}() // returns when the listener closes
+					h := s.Listen()
+					grpcServer, state := grpc.NewServer(), health.NewServer()
+					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
+					healthv1.RegisterHealthServer(grpcServer, state)
+					go func() { _ = grpcServer.Serve(h) }() // returns when the listener closes
+					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
+				},
+			})
+			got := map[*sidebyside.Side][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.Side) {
+				for v, http2 := range []bool{false, true} {
+					client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, http2)
+					for _, r := range requests[language] {
+						got[s] = append(got[s], sidebyside.RequestOutcome{
+							Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
+							Values: sidebyside.SendRequest(client, sidebyside.ServiceAuthority, r),
+						})
+					}
+				}
+			})
+			lab.Compare(t, got, []string{"wasmcustom"}, "testdata/differences-"+language+".txt")
+		})
+	}
+}

@@ -1,0 +1,261 @@
+//go:build envoy
+
+package proportions
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	// The control plane needs these types to read the configuration.
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+const (
+	delayedPercent  = 15
+	mirroredPercent = 30
+	tracedPercent   = 25
+	loggedPercent   = 35
+
+	slowStartWindow = 10 * time.Second
+)
+
+// slowStartCases each add backend b to a cluster whose other endpoint is warm.
+// The new endpoint gets 20% of its weight.
+var slowStartCases = []struct {
+	name, policy  string
+	before, after string
+	want          fractionByOutcome
+}{
+	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request", "LEAST_REQUEST", "a", "a b", fractionByOutcome{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", fractionByOutcome{"a": 0.5, "b": 0.5}},
+}
+
+func TestHTTPProportions(t *testing.T) {
+	t.Parallel()
+	servers := map[string]*backendSet{}
+	var editing sync.Mutex // The proxies are configured concurrently.
+	lab := sidebyside.Start(t, sidebyside.Options{
+		ServeTunnel: func(*sidebyside.Side, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+			b := startBackends(t, s)
+			editing.Lock()
+			servers[s.Name] = b
+			editing.Unlock()
+			configureCases(s, r, b)
+		},
+	})
+	warm := time.Now().Add(slowStartWindow)
+
+	t.Run("cases", func(t *testing.T) {
+		for _, c := range testCases() {
+			lab.ForEachSide(func(s *sidebyside.Side) {
+				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
+					t.Parallel()
+					c.run(t, s)
+				})
+			})
+		}
+	})
+	t.Run("slow start", func(t *testing.T) {
+		// Until then, the first endpoint is in slow start too.
+		time.Sleep(time.Until(warm))
+		lab.ForEachSide(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
+	})
+	t.Run("mirrored requests", func(t *testing.T) {
+		lab.ForEachSide(func(s *sidebyside.Side) {
+			checkPercentageEventually(t, s, mirroredPercent, func() int {
+				return servers[s.Name].requestCount("b/mirror")
+			})
+		})
+	})
+	t.Run("access log", func(t *testing.T) {
+		lab.ForEachSide(func(s *sidebyside.Side) {
+			s.Stop() // Envoy flushes its log when it exits.
+			text, err := os.ReadFile(filepath.Join(s.Dir, "access.log"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkPercentage(t, s, loggedPercent, strings.Count(string(text), "sampled /round-robin\n"))
+			checkPercentage(t, s, delayedPercent, strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
+		})
+	})
+}
+
+// configureCases adds the routes and clusters of all test cases to r.
+func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
+	var routes []any
+	addRoute := func(name string, fields, actionFields jsonObject) {
+		action := jsonObject{"cluster": name, "timeout": "0s"}
+		maps.Copy(action, actionFields)
+		route := jsonObject{"match": jsonObject{"path": "/" + name}, "route": action}
+		maps.Copy(route, fields)
+		routes = append(routes, route)
+	}
+	for _, name := range strings.Split(backendNames, "") {
+		r.Clusters = append(r.Clusters, b.cluster(name, nil, name))
+	}
+	for _, c := range testCases() {
+		if c.endpoints == nil {
+			c.endpoints = []string{"a"}
+		}
+		r.Clusters = append(r.Clusters, b.cluster(c.name, c.cluster, c.endpoints...))
+		addRoute(c.name, c.route, c.routeAction)
+	}
+	for _, c := range slowStartCases {
+		cluster := s.EDSCluster(r, c.name, b.buildLocalityEndpoints(c.before))
+		cluster["lb_policy"] = c.policy
+		// With this aggression, the weight stays at its minimum for 96% of the
+		// window.
+		cluster[strings.ToLower(c.policy)+"_lb_config"] = jsonObject{"slow_start_config": jsonObject{
+			"slow_start_window": slowStartWindow.String(), "min_weight_percent": jsonObject{"value": 20},
+			"aggression": jsonObject{"default_value": 0.02, "runtime_key": "unused"},
+		}}
+		r.Clusters = append(r.Clusters, cluster)
+		addRoute(c.name, nil, nil)
+	}
+
+	hcm := sidebyside.ConnectionManager(r)
+	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
+	})
+	hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{
+		jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes},
+	}
+	hcm["tracing"] = jsonObject{
+		"random_sampling": jsonObject{"value": tracedPercent},
+		"provider": jsonObject{"name": "envoy.tracers.opentelemetry", "typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig", "service_name": "waypoint",
+			"http_service": jsonObject{
+				"http_uri": jsonObject{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"},
+			},
+		}},
+	}
+	accessLog := func(label string, filter jsonObject) jsonObject {
+		return jsonObject{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": jsonObject{
+			"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
+			"path":       filepath.Join(s.Dir, "access.log"),
+			"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": label + " %REQ(:PATH)%\n"}},
+		}}
+	}
+	hcm["access_log"] = []any{
+		accessLog("sampled", jsonObject{"runtime_filter": jsonObject{
+			"runtime_key": "unused", "percent_sampled": fractionalPercent(loggedPercent, "HUNDRED"),
+		}}),
+		accessLog("delayed", jsonObject{"response_flag_filter": jsonObject{"flags": []any{"DI"}}}),
+	}
+}
+
+// run sends one request at a time, so that only the requests in
+// c.activeRequests are active when the proxy picks an endpoint.
+func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
+	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+	client.Timeout = 0 // held requests stay open until the test ends
+	for backend, n := range c.activeRequests {
+		for held, tries := 0, 0; held < n; tries++ {
+			response := sendRequest(t, client, c.name, "Hold-At", backend)
+			if backendOf(response) == backend {
+				held++
+				t.Cleanup(func() { _ = response.Body.Close() })
+			} else if _ = response.Body.Close(); tries > requestsPerCase {
+				t.Fatalf("only %d of %d requests reached backend %s", held, tries, backend)
+			}
+		}
+	}
+	outcome := c.classifyResponse
+	if outcome == nil {
+		outcome = backendOf
+	}
+	counts := map[string]int{}
+	for range requestsPerCase {
+		counts[outcome(sendAndDrain(t, client, c.name,
+			c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
+	}
+	checkFractions(t, s.Name, counts, c.want)
+}
+
+func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
+	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+	for _, c := range slowStartCases {
+		// A slow machine gets fewer samples and a wider tolerance.
+		deadline := time.Now().Add(slowStartWindow * 9 / 10)
+		s.SetEndpoints(c.name, b.buildLocalityEndpoints(c.after))
+		counts := map[string]int{}
+		for n := 0; n < requestsPerCase; {
+			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // sendAndDrain closes the body
+			if time.Now().After(deadline) {
+				break
+			}
+			if backend == "b" || n > 0 { // The proxy has applied the update.
+				counts[backend]++
+				n++
+			}
+		}
+		checkFractions(t, s.Name+": "+c.name, counts, c.want)
+	}
+}
+
+// checkPercentage verifies that n is the given percentage of one case's
+// requests, within the tolerance.
+func checkPercentage(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
+	t.Helper()
+	checkFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
+		fractionByOutcome{"yes": percentage / 100, "no": 1 - percentage/100})
+}
+
+// checkPercentageEventually is like checkPercentage but waits for events that
+// can occur after the response.
+func checkPercentageEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
+	t.Helper()
+	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
+	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	checkPercentage(t, s, percentage, count())
+}
+
+// TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
+// behind it.
+func TestTCPProportions(t *testing.T) {
+	t.Parallel()
+	lab := sidebyside.Start(t, sidebyside.Options{
+		PortProtocol: testmesh.TCP,
+		ServeTunnel:  func(*sidebyside.Side, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.Side, r *testmesh.Resources) {
+			b := startBackends(t, s)
+			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
+			r.ForEachJSONObject(func(o jsonObject) {
+				if o["stat_prefix"] == "tcp." {
+					delete(o, "rules") // The RBAC filter then allows all clients.
+				}
+				if name, _ := o["cluster"].(string); strings.HasPrefix(name, "inbound-vip|") {
+					delete(o, "cluster")
+					o["weighted_clusters"] = jsonObject{"clusters": []any{
+						jsonObject{"name": "ab", "weight": 4}, jsonObject{"name": "c", "weight": 1},
+					}}
+				}
+			})
+		},
+	})
+	lab.ForEachSide(func(s *sidebyside.Side) {
+		counts := map[string]int{}
+		// The client closes each tunnel by resetting it, all on one HBONE
+		// connection. That must not be mistaken for a rapid reset attack.
+		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+		for range requestsPerCase {
+			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // sendAndDrain closes the body
+			client.CloseIdleConnections()
+		}
+		checkFractions(t, s.Name, counts, fractionByOutcome{"a": 0.6, "b": 0.2, "c": 0.2})
+	})
+}

@@ -1,0 +1,207 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A testEnv is a running proxy together with the pod behind it and a client
+// identity.
+type proxyTestEnv struct {
+	t              *testing.T
+	config         testmesh.Config
+	ca             *testmesh.CA
+	clientIdentity *testmesh.Identity
+	clientTLS      *tls.Config
+	proxy          proxyproc.Proxy
+}
+
+// startEnv starts a pod and a proxy. The argument network is the first three
+// octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3. The
+// app function serves the connections to the pod's port. The RBAC filters are
+// removed, because the behavior under test precedes authorization.
+func startEnv(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
+	t.Helper()
+	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
+}
+
+func startEnvWithEdit(
+	t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn),
+	edit func(*testmesh.Resources), env ...string,
+) *proxyTestEnv {
+	t.Helper()
+	return startEnvWithPod(t, s, network, func(addr string, config *tls.Config) {
+		startStrictPod(t, addr, config, new(atomic.Int64), app)
+	}, edit, env...)
+}
+
+// startEnvWithPod is like startEnvWithEdit but with a custom pod. The pod
+// function must start listening on the given address with the given TLS
+// configuration.
+func startEnvWithPod(
+	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
+	edit func(*testmesh.Resources), env ...string,
+) *proxyTestEnv {
+	t.Helper()
+	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
+}
+
+// startEnvWithPort is like startEnvWithPod but also selects the protocol of the
+// service port.
+func startEnvWithPort(
+	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
+	edit func(*testmesh.Resources), env ...string,
+) *proxyTestEnv {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	ca, err := testmesh.NewCA()
+	testutil.NoError(t, err)
+	issue := func(account string) *testmesh.Identity {
+		id, err := ca.Issue("default", account)
+		testutil.NoError(t, err)
+		return id
+	}
+	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
+	n := &proxyTestEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE),
+		config: testmesh.Config{
+			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+			PodIP:         netip.MustParseAddr(network + ".2"),
+			EditResources: edit, PortProtocol: port,
+		}}
+	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
+	n.proxy, err = s.Start(ctx, proxyproc.ProxySetup{
+		Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM,
+		ClientAddr: netip.MustParseAddr(network + ".1"), Env: env,
+	})
+	testutil.NoError(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the proxy's log:\n%s", n.proxy.Log())
+		}
+		if err := n.proxy.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
+
+func removeRBACFilters(r *testmesh.Resources) {
+	r.ForEachJSONObject(func(o map[string]any) {
+		for _, key := range []string{"filters", "http_filters"} {
+			if list, ok := o[key].([]any); ok {
+				o[key] = slices.DeleteFunc(list, func(f any) bool {
+					m, ok := f.(map[string]any)
+					return ok && (m["name"] == "envoy.filters.http.rbac" || m["name"] == "envoy.filters.network.rbac")
+				})
+			}
+		}
+	})
+}
+
+func socketPair() (near, far *net.TCPConn, err error) {
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		return nil, nil, err
+	}
+	defer func() { _ = l.Close() }() // only one connection is accepted
+	if near, err = net.DialTCP("tcp", nil, l.Addr().(*net.TCPAddr)); err != nil {
+		return nil, nil, err
+	}
+	if far, err = l.AcceptTCP(); err != nil {
+		_ = near.Close() // the Accept error is returned instead
+	}
+	return near, far, err
+}
+
+// dialTLS opens a TLS connection to the HBONE port with the client's
+// certificate.
+func (n *proxyTestEnv) dialTLS() (*tls.Conn, error) {
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: n.clientTLS}
+	c, err := d.DialContext(n.t.Context(), "tcp", n.config.HBONEAddress())
+	if err != nil {
+		return nil, err
+	}
+	return c.(*tls.Conn), nil
+}
+
+// startTunnelForwarder listens on 127.0.0.1, relays each accepted connection
+// through a new tunnel, and returns the listen address.
+func (n *proxyTestEnv) startTunnelForwarder() netip.AddrPort {
+	n.t.Helper()
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	testutil.NoError(n.t, err)
+	n.t.Cleanup(func() { _ = l.Close() })
+	h := n.dialHBONE()
+	go func() {
+		for {
+			c, err := l.AcceptTCP()
+			if err != nil {
+				return // the listener is closed
+			}
+			go func() {
+				t, err := n.openTunnel(h)
+				if err != nil {
+					n.t.Log("no tunnel:", err)
+					_ = c.Close() // the client sees a closed connection
+					return
+				}
+				relay(c, t.Stream)
+			}()
+		}
+	}()
+	return l.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// defaultTimeout is the timeout for operations that should complete
+// immediately.
+const defaultTimeout = 10 * time.Second
+
+// waypointBinary returns the path of the waypoint binary, which is built once
+// for all tests.
+var waypointBinary = sync.OnceValues(func() (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	defer cancel()
+	return proxyproc.WaypointBinary(ctx, buildDir)
+})
+
+// buildDir is the temporary directory that holds the waypoint binary until the
+// tests finish.
+var buildDir string
+
+func TestMain(m *testing.M) {
+	code, err := runTests(m)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+func runTests(m *testing.M) (code int, err error) {
+	if buildDir, err = os.MkdirTemp("", "conformance-"); err != nil {
+		return 1, err
+	}
+	code = m.Run()
+	return code, os.RemoveAll(buildDir)
+}
+
+func waypointUnderTest(t *testing.T) proxyproc.ProxyKind {
+	t.Helper()
+	binary, err := waypointBinary()
+	testutil.NoError(t, err)
+	return proxyproc.Waypoint(binary)
+}

@@ -1,0 +1,164 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// The helpers in this file implement both ends of HBONE with [hbonepeer.Conn],
+// which is as strict as ztunnel. Tests that need thousands of tunnels use the
+// leaner helpers in overload_test.go.
+
+// startStrictPod starts a pod on addr that accepts every CONNECT and relays
+// each tunnel to app over a TCP connection. It counts the accepted HBONE
+// connections in connections.
+func startStrictPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
+	t.Helper()
+	serveHBONE(t, addr, config, connections, func(s *hbonepeer.Stream, _ string) {
+		if s.Respond(http.StatusOK) == nil {
+			bridgeToApp(s, app)
+		}
+	})
+}
+
+// serveHBONE listens on addr and calls handler for each incoming tunnel. It
+// counts the accepted HBONE connections in connections.
+func serveHBONE(
+	t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string),
+) {
+	t.Helper()
+	l, err := tls.Listen("tcp", addr, config)
+	testutil.NoError(t, err)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			nc, err := l.Accept()
+			if err != nil {
+				return // the listener is closed
+			}
+			connections.Add(1)
+			go func() {
+				c, err := hbonepeer.NewServerConn(nc, handler)
+				if err != nil {
+					return // the proxy disconnected
+				}
+				select {
+				case <-t.Context().Done():
+				case <-c.Done():
+				}
+				c.Close()
+			}()
+		}
+	}()
+	t.Cleanup(func() { _ = l.Close(); <-done })
+}
+
+// bridgeToApp passes one end of a new TCP connection to app and relays the
+// other end to the tunnel s.
+func bridgeToApp(s *hbonepeer.Stream, app func(net.Conn)) {
+	near, far, err := socketPair()
+	if err != nil {
+		s.Reset(http2.ErrCodeConnect)
+		return
+	}
+	go app(far)
+	relay(near, s)
+}
+
+// relay copies data between c and s until both directions have closed. It
+// propagates half-closes and resets.
+func relay(c *net.TCPConn, s *hbonepeer.Stream) {
+	in := make(chan struct{})
+	go func() {
+		defer close(in)
+		if _, err := io.Copy(c, struct{ io.Reader }{s}); err != nil {
+			_ = c.SetLinger(0) // send RST, not a graceful close
+			_ = c.Close()
+			return
+		}
+		_ = c.CloseWrite() // the peer may have disconnected
+	}()
+	if _, err := io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{c}); err != nil {
+		s.Reset(http2.ErrCodeCancel)
+	}
+	_ = s.CloseWrite() // the peer may have disconnected
+	<-in
+	_ = c.Close() // both directions are closed
+}
+
+// dialHBONE opens the HBONE connection of a well-behaved client. The test fails
+// if the proxy exceeds a flow-control window.
+func (n *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
+	n.t.Helper()
+	raw, err := n.dialTLS()
+	testutil.NoError(n.t, err)
+	c, err := hbonepeer.NewClientConn(raw)
+	testutil.NoError(n.t, err)
+	n.t.Cleanup(func() {
+		if err := c.Err(); errors.Is(err, hbonepeer.ErrFlowControl) {
+			n.t.Error(err)
+		}
+		c.Close()
+	})
+	return c
+}
+
+// A clientTunnel adapts a tunnel of the hbonepeer test client to
+// [message.Conn], so that the same helpers work on it and on the tunnels from
+// openLowMemoryTunnel.
+type clientTunnel struct{ hbonepeer.Tunnel }
+
+func (t clientTunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }
+
+// OnReset does nothing. A reset is reported as a read error.
+func (clientTunnel) OnReset(func(*message.ResetError)) {}
+
+// openTunnel opens a tunnel to the service on c, waiting for a free stream if
+// necessary.
+func (n *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
+	ctx, cancel := context.WithTimeout(n.t.Context(), defaultTimeout)
+	defer cancel()
+	for {
+		s, err := c.Open(n.config.Authority())
+		if err == nil {
+			defer context.AfterFunc(ctx, func() { s.Reset(http2.ErrCodeCancel) })()
+			return clientTunnel{hbonepeer.Tunnel{Stream: s}}, s.AwaitResponse()
+		}
+		// A tunnel counts toward the stream limit until both sides have closed
+		// it.
+		if !errors.Is(err, hbonepeer.ErrConnFull) || c.GoAwayReceived() || ctx.Err() != nil {
+			return t, err
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// openTunnelSocket returns a TCP connection whose other end is relayed through
+// a new tunnel to the service.
+func (n *proxyTestEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error) {
+	t, err := n.openTunnel(c)
+	if err != nil {
+		return nil, err
+	}
+	near, far, err := socketPair()
+	if err != nil {
+		t.Reset(message.Cancel)
+		return nil, err
+	}
+	go relay(near, t.Stream)
+	return far, nil
+}

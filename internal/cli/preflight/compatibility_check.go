@@ -1,0 +1,202 @@
+package preflight
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// A Result describes how gowaypoint would serve the services of an Envoy
+// waypoint.
+type Result struct {
+	// Services lists all services of the waypoint, sorted by host name.
+	// Findings that apply to every service are in an entry whose Host is "".
+	Services []Service `json:"services"`
+	// HarmlessDifferences lists the harmless differences.
+	HarmlessDifferences []HarmlessDifference `json:"remarks,omitempty"`
+}
+
+// A HarmlessDifference describes a harmless difference from Envoy, and how many
+// parts of the configuration it applies to.
+type HarmlessDifference struct {
+	Text              string `json:"text"`
+	AffectedPartCount int    `json:"parts"`
+	// ExamplePart names one of the affected parts of the configuration.
+	ExamplePart string `json:"part"`
+}
+
+// A Service is one service of the waypoint. A service without findings would be
+// served as it is by Envoy.
+type Service struct {
+	Host     string    `json:"host"`
+	Findings []Finding `json:"findings,omitempty"`
+}
+
+// A Finding is a setting that would not work as it does in Envoy.
+type Finding struct {
+	// FailsClosed is true if the requests that the setting applies to would be
+	// rejected. Otherwise they are served, with a noticeable difference.
+	FailsClosed bool `json:"refused"`
+	// Setting names the field or resource, and Effect describes how gowaypoint
+	// would treat it.
+	Setting string `json:"what"`
+	Effect  string `json:"why"`
+	// ConfiguredBy names the Kubernetes objects that configure the setting, or
+	// only their kind if their names are unknown.
+	ConfiguredBy []string `json:"asked,omitempty"`
+}
+
+// Check compiles the configuration in d as a gowaypoint binary with the given
+// extensions would, and returns the differences from Envoy.
+func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
+	report, findings, err := waypoint.DryRun(waypoint.Config{
+		Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions,
+	}, d.Resources)
+	if err != nil {
+		return nil, err
+	}
+	services := map[string][]Finding{}
+	for _, names := range []config.ResourceSet{d.Resources.Clusters, d.chainNames()} {
+		for name := range names {
+			if h := serviceHost(name); h != "" {
+				services[h] = nil
+			}
+		}
+	}
+	add := func(name string, f Finding) {
+		h := serviceHost(name)
+		if !slices.ContainsFunc(services[h], func(g Finding) bool {
+			return g.Setting == f.Setting && g.Effect == f.Effect && slices.Equal(g.ConfiguredBy, f.ConfiguredBy)
+		}) {
+			services[h] = append(services[h], f)
+		}
+	}
+	failsClosed := map[resourceOrChainID]bool{}
+	for _, f := range findings {
+		if f.Class > xdsfields.Inert {
+			p := resourceOrChainID{f.TypeURL, f.Name, f.FilterChainName}
+			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
+			add(cmp.Or(f.FilterChainName, f.Name), Finding{
+				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
+				ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p]),
+			})
+		}
+	}
+	for _, r := range report.UnappliedResources {
+		chain := ""
+		if _, name, ok := strings.Cut(r.Resource, ", filter chain "); ok {
+			chain = name
+		}
+		// Not already reported for one of its fields.
+		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
+			add(cmp.Or(chain, r.Name), Finding{
+				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p],
+			})
+		}
+	}
+	r := &Result{}
+	for _, n := range report.Notes {
+		if i := slices.IndexFunc(r.HarmlessDifferences,
+			func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
+			r.HarmlessDifferences[i].AffectedPartCount++
+			continue
+		}
+		r.HarmlessDifferences = append(r.HarmlessDifferences, HarmlessDifference{n.Text, 1, n.Resource})
+	}
+	for _, text := range d.unknownFieldErrors {
+		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
+	}
+	for _, h := range slices.Sorted(maps.Keys(services)) {
+		slices.SortStableFunc(services[h], func(a, b Finding) int {
+			return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed)
+		})
+		r.Services = append(r.Services, Service{h, services[h]})
+	}
+	return r, nil
+}
+
+func boolToInt(failsClosed bool) int {
+	if failsClosed {
+		return 1
+	}
+	return 0
+}
+
+// chainNames returns the set of all filter chain names in d.
+func (d *ConfigDump) chainNames() config.ResourceSet {
+	out := config.ResourceSet{}
+	for p := range d.sourceObjects {
+		if p.chain != "" {
+			out[p.chain] = config.Resource{}
+		}
+	}
+	return out
+}
+
+// serviceNamePattern matches istiod's names for a service's clusters and filter
+// chains, DIRECTION|PORT|SUBSET|HOST, and captures the host.
+var serviceNamePattern = regexp.MustCompile(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
+
+// serviceHost returns the host of the service that the named cluster or filter
+// chain belongs to. It returns "" if all services share the cluster or chain.
+func serviceHost(name string) string {
+	if m := serviceNamePattern.FindStringSubmatch(name); m != nil {
+		return m[1]
+	}
+	return ""
+}
+
+// objectKindsByMessage maps a prefix of an xDS message name to the kind of
+// Kubernetes object that configures the message's fields. The first matching
+// prefix applies.
+var objectKindsByMessage = []struct{ message, kind string }{
+	{"envoy.extensions.filters.http.wasm.", "WasmPlugin"},
+	{"envoy.extensions.filters.network.wasm.", "WasmPlugin"},
+	{"envoy.extensions.wasm.", "WasmPlugin"},
+	{"envoy.extensions.filters.http.jwt_authn.", "RequestAuthentication"},
+	{"envoy.extensions.filters.http.rbac.", "AuthorizationPolicy"},
+	{"envoy.extensions.filters.network.rbac.", "AuthorizationPolicy"},
+	{"envoy.config.rbac.", "AuthorizationPolicy"},
+	{"envoy.extensions.filters.http.ext_authz.", "MeshConfig.extensionProviders"},
+	{"envoy.extensions.filters.network.ext_authz.", "MeshConfig.extensionProviders"},
+	{"envoy.config.trace.", "Telemetry"},
+	{"envoy.type.tracing.", "Telemetry"},
+	{"envoy.config.accesslog.", "Telemetry"},
+	{"envoy.extensions.access_loggers.", "Telemetry"},
+	{"envoy.config.route.", "VirtualService"},
+	{"envoy.config.cluster.", "DestinationRule"},
+	{"envoy.extensions.load_balancing_policies.", "DestinationRule"},
+	{"envoy.extensions.upstreams.", "DestinationRule"},
+	{"envoy.extensions.transport_sockets.", "DestinationRule"},
+}
+
+// configuringObjects returns the Kubernetes objects that configure the xDS
+// field at path. These are the candidates in the argument named that have the
+// relevant kind. If there are none, it returns a description of the kind
+// instead.
+func configuringObjects(path string, candidates []string) []string {
+	for _, k := range objectKindsByMessage {
+		if !strings.HasPrefix(path, k.message) {
+			continue
+		}
+		var out []string
+		for _, o := range candidates {
+			if strings.HasPrefix(o, k.kind+" ") || k.kind == "VirtualService" && strings.HasPrefix(o, "HTTPRoute ") {
+				out = append(out, o)
+			}
+		}
+		if len(out) == 0 {
+			out = []string{k.kind + " or an EnvoyFilter"}
+		}
+		return out
+	}
+	return []string{"an EnvoyFilter"}
+}

@@ -1,0 +1,335 @@
+package replicas
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+const (
+	// minRetryDelay and maxRetryDelay bound the backoff for reconnecting to a
+	// replica. The first retries are quick because a new pod opens its admin
+	// port within moments and receives traffic soon after.
+	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 5 * time.Second
+	// drainSampleInterval is how often a terminating pod is sampled. Requests
+	// that the pod completes after its last sample are not counted.
+	drainSampleInterval = 200 * time.Millisecond
+)
+
+// A Set is the changing set of a waypoint's pods. Its methods may be called
+// concurrently.
+type Set struct {
+	kubectl            kubectl.Command
+	namespace, gateway string
+	cancel             context.CancelFunc
+	workers            sync.WaitGroup
+
+	mu         sync.Mutex
+	replicas   map[string]*replica // by pod UID and restart count
+	podListErr error
+	totals     *counterTotals
+	changed    chan struct{} // closed and replaced when a replica changes
+}
+
+// A replica is one run of a pod's proxy container.
+type replica struct {
+	name     string
+	sampleMu sync.Mutex // keeps samples in order
+
+	// The remaining fields are guarded by Set.mu.
+	stop          context.CancelFunc   // nil until the container runs
+	portForward   *kubectl.PortForward // nil while disconnected
+	disconnectErr error                // why the replica is disconnected, if known
+	terminating   bool
+	removed       bool // the pod is gone, or its container has restarted
+	// lastSample is the baseline for the next sample, or nil if there is none.
+	lastSample *admin.TopSnapshot
+}
+
+// FollowGateway connects to the pods of a Gateway and tracks them until Close
+// is called. If gateway is empty, it selects the namespace's only waypoint, or
+// the one named "waypoint". It returns an error if no pod can be reached.
+func FollowGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
+	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	s := &Set{
+		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
+		replicas: map[string]*replica{}, totals: newCounterTotals(), changed: make(chan struct{}),
+	}
+	s.updateReplicas(ctx, pods)
+	s.workers.Go(func() { s.trackPods(ctx, pods) })
+	if err := s.awaitFirstConnectAttempts(ctx); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// discoverGateway returns the name and the pods of the Gateway to follow.
+func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
+	pods, err := listPods(ctx, k, namespace, GatewayLabel)
+	if err != nil {
+		return "", nil, err
+	}
+	byGateway := map[string][]Pod{}
+	var waypoints []string
+	for _, p := range pods {
+		name := p.Metadata.Labels[GatewayLabel]
+		byGateway[name] = append(byGateway[name], p)
+		if p.Metadata.Labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" {
+			waypoints = append(waypoints, name)
+		}
+	}
+	slices.Sort(waypoints)
+	waypoints = slices.Compact(waypoints)
+	gateway = cmp.Or(gateway, DefaultGateway(waypoints))
+	if len(byGateway[gateway]) == 0 {
+		hint := "check the namespace (-n)"
+		if len(waypoints) > 0 {
+			hint = "waypoints with pods: " + strings.Join(waypoints, ", ")
+		}
+		return "", nil, fmt.Errorf("found no pods of waypoint %s in namespace %s; %s", gateway, namespace, hint)
+	}
+	return gateway, byGateway[gateway], nil
+}
+
+// DefaultGateway returns the waypoint to use when the user names none.
+func DefaultGateway(waypoints []string) string {
+	if len(waypoints) == 1 {
+		return waypoints[0]
+	}
+	return "waypoint"
+}
+
+// awaitFirstConnectAttempts waits until each replica has connected or failed.
+func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		pending, connected, changed := false, false, s.changed
+		var errs []error
+		for _, r := range s.sortedReplicas() {
+			pending = pending || r.portForward == nil && r.disconnectErr == nil
+			connected = connected || r.portForward != nil
+			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.disconnectErr))
+		}
+		if !pending {
+			s.totals.baselineTaken = true
+		}
+		s.mu.Unlock()
+		if !pending && connected {
+			return nil
+		}
+		if !pending {
+			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
+				return errors.Unwrap(errs[i]) // the same error for every pod
+			}
+			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.Name(), errors.Join(errs...))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-changed:
+		}
+	}
+}
+
+// Name returns the waypoint's name as GATEWAY.NAMESPACE.
+func (s *Set) Name() string { return s.gateway + "." + s.namespace }
+
+// Close stops all kubectl processes and waits for them to exit.
+func (s *Set) Close() {
+	s.cancel()
+	s.workers.Wait()
+}
+
+// updateReplicas makes the set match pods: it connects to new pods and
+// disconnects from pods that no longer exist.
+func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	current := map[string]*replica{}
+	for i := range pods {
+		p := &pods[i]
+		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
+		r := cmp.Or(s.replicas[id], &replica{name: p.Name(), lastSample: &admin.TopSnapshot{}})
+		current[id], r.terminating = r, p.Terminating()
+		switch {
+		case r.stop != nil:
+		case p.Running():
+			running, stop := context.WithCancel(ctx)
+			r.stop, r.disconnectErr = stop, nil
+			s.workers.Go(func() { s.keepConnected(running, r) })
+		default:
+			r.disconnectErr = errors.New(p.NotReadyReason().String())
+		}
+	}
+	for id, r := range s.replicas {
+		if current[id] == nil && r.stop != nil {
+			r.removed = true
+			r.stop()
+		}
+	}
+	s.replicas = current
+	s.notifyReplicaChange()
+}
+
+// keepConnected connects to a replica, and reconnects with backoff until ctx is
+// canceled.
+func (s *Set) keepConnected(ctx context.Context, r *replica) {
+	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
+		began := time.Now()
+		err := s.forwardAdminPort(ctx, r)
+		s.mu.Lock()
+		// Discard the baseline, or all requests during the outage would be
+		// counted in one interval. A pod that is only just starting keeps its
+		// zero baseline.
+		if r.portForward != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
+			r.lastSample = nil
+		}
+		r.portForward, r.disconnectErr = nil, err
+		s.notifyReplicaChange()
+		s.mu.Unlock()
+		if time.Since(began) > maxRetryDelay {
+			delay = minRetryDelay
+		}
+		if !sleep(ctx, delay) {
+			return
+		}
+	}
+}
+
+// connect forwards a replica's admin port until the tunnel fails.
+func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
+	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.name, AdminPort)
+	if err != nil {
+		return err
+	}
+	defer tunnel.Close()
+	// The first sample also makes the proxy start counting requests by route.
+	if err := s.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
+		return errors.New("it does not run gowaypoint")
+	} else if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	r.portForward, r.disconnectErr = tunnel, nil
+	s.notifyReplicaChange()
+	s.mu.Unlock()
+	for {
+		select {
+		case <-tunnel.Done():
+			return errors.New("the connection was lost")
+		case <-time.After(drainSampleInterval):
+		}
+		s.mu.Lock()
+		terminating := r.terminating
+		s.mu.Unlock()
+		if terminating {
+			if err := s.sampleReplica(ctx, r, tunnel); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// notifyReplicaChange wakes the goroutines that wait on s.changed. The caller
+// must hold s.mu.
+func (s *Set) notifyReplicaChange() {
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// sortedReplicas returns the replicas sorted by name. The caller must hold
+// s.mu.
+func (s *Set) sortedReplicas() []*replica {
+	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
+}
+
+// replicaCoverage describes which replicas are included in a merged result. The
+// results map has a nil error for each included replica. The caller must hold
+// s.mu.
+func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage {
+	c := &admin.ReplicaCoverage{}
+	for _, r := range s.sortedReplicas() {
+		err, tried := results[r]
+		switch {
+		case tried && err == nil:
+			c.CoveredCount++
+		case r.terminating:
+			// The pod has exited, but the API does not show that yet.
+			continue
+		default:
+			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
+			c.Missing = append(c.Missing, admin.MissingReplica{Pod: r.name, Reason: reason.Error()})
+		}
+		c.TotalCount++
+	}
+	if s.podListErr != nil {
+		c.Error = "cannot check for new pods: " + s.podListErr.Error()
+	}
+	return c
+}
+
+// forEachReplica calls f concurrently for every connected replica and returns
+// the error of each call.
+func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
+	results := map[*replica]error{}
+	var calls sync.WaitGroup
+	s.mu.Lock()
+	for _, r := range s.replicas {
+		if tunnel := r.portForward; tunnel != nil {
+			calls.Go(func() {
+				err := f(r, tunnel)
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				results[r] = err
+			})
+		}
+	}
+	s.mu.Unlock()
+	calls.Wait()
+	return results
+}
+
+// GetFromAll requests an admin endpoint from every replica and returns the
+// response bodies by pod name. It fails only if no replica responds
+// successfully.
+func (s *Set) GetFromAll(ctx context.Context, path string) (map[string][]byte, error) {
+	var mu sync.Mutex
+	bodies := map[string][]byte{}
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			bodies[r.name] = body
+		}
+		return err
+	})
+	if len(bodies) > 0 {
+		return bodies, nil
+	}
+	return nil, cmp.Or(append(slices.Collect(maps.Values(results)), errors.New("no replica is connected"))...)
+}
+
+// sleep waits for d and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

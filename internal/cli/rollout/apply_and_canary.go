@@ -1,0 +1,301 @@
+package rollout
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+)
+
+// Options configures [Apply] and [Canary].
+type Options struct {
+	// Account is the service account whose pods will use the waypoint.
+	Account string
+	// Waypoint is the name of the Gateway. The default is the [WaypointName] of
+	// Account.
+	Waypoint string
+	// For is the traffic type that the waypoint handles, in Istio's terms:
+	// "service", "workload" (traffic sent to pod IPs) or "all".
+	For string
+	// Percent is the percentage of the Services' connections that go through
+	// the waypoint. The remaining connections use the Services' current
+	// waypoint.
+	Percent int
+	// Image is the waypoint's container image, whose name must contain a slash.
+	// If empty, the waypoint runs Istio's default Envoy image.
+	Image string
+	// IstiodRevision is the revision of the istiod that deploys the waypoint.
+	// The default is the revision of the Services' current waypoint, or else
+	// that of the namespace.
+	IstiodRevision string
+}
+
+// maxGatewayNameLength is the maximum length of a Service name and of a label
+// value. istiod derives both from the Gateway's name.
+const maxGatewayNameLength = 63
+
+var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
+
+// WaypointName returns the default Gateway name for a service account, which is
+// the account's name followed by "-waypoint". If that is not a valid Service
+// name, it is sanitized and truncated, and a short hash is added to keep it
+// unique.
+func WaypointName(account string) string {
+	name := account + "-waypoint"
+	if len(name) <= maxGatewayNameLength && serviceNamePattern.MatchString(name) {
+		return name
+	}
+	end := fmt.Sprintf("-%x-waypoint", sha256.Sum256([]byte(account)))
+	end = end[:9] + "-waypoint"
+	name = "sa-" + strings.ReplaceAll(account, ".", "-")
+	if serviceNamePattern.MatchString(name[3:]) {
+		name = name[3:]
+	}
+	return strings.TrimRight(name[:min(len(name), maxGatewayNameLength-len(end))], "-") + end
+}
+
+// resolveWaypoint sets o.Waypoint to its default if it is empty, validates the
+// name, and returns a reference to the waypoint.
+func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
+	if o.Waypoint == "" {
+		o.Waypoint = WaypointName(o.Account)
+	}
+	if len(o.Waypoint) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
+		return waypointRef{},
+			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
+				"letters, digits and dashes", o.Waypoint, maxGatewayNameLength)
+	}
+	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
+		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint,
+			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
+	}
+	return waypointRef{f.namespaceName(), o.Waypoint}, nil
+}
+
+// Apply returns the steps that create a waypoint for the pods of a service
+// account and for the Services that select those pods. The notes describe side
+// effects and limitations to the user.
+func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
+	if o.For != "service" && o.For != "workload" && o.For != "all" {
+		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
+	}
+	if o.Image != "" && !strings.Contains(o.Image, "/") {
+		return nil, nil,
+			fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
+	}
+	newWaypoint, err := o.resolveWaypoint(f)
+	if err != nil {
+		return nil, nil, err
+	}
+	if g := f.findGateway(newWaypoint.name); g != nil && g.isDeployedWithoutIstiod() {
+		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
+			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
+	}
+	services, notes, err := f.servicesForAccount(o.Account)
+	if err != nil {
+		return nil, nil, err
+	}
+	switch {
+	case o.For == "workload":
+		services = nil
+	case len(services) == 0:
+		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
+			"traffic sent to their pod IPs", o.Account)
+	}
+	var moved []*kubeObject
+	if o.Percent > 0 {
+		moved = slices.Clone(services)
+	}
+	var pods []*kubeObject
+	for i := range f.Pods {
+		if p := &f.Pods[i]; o.For != "service" && p.serviceAccount() == o.Account &&
+			p.Metadata.Labels[gatewayNameLabel] == "" {
+			pods = append(pods, p)
+		}
+	}
+	steps, more, err := f.retargetPolicies(newWaypoint, append(moved, pods...))
+	if err != nil {
+		return nil, nil, err
+	}
+	notes = append(notes, more...)
+	gatewayStep, err := f.applyGatewayStep(&o, services)
+	if err != nil {
+		return nil, nil, err
+	}
+	steps = append(steps, gatewayStep, f.awaitImageStep(newWaypoint, &o.Image), awaitProgrammedStep(newWaypoint))
+	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
+	if err != nil {
+		return nil, nil, err
+	}
+	steps = append(steps, sent...)
+	if o.For == "service" {
+		notes = append(notes, "traffic sent directly to pod IPs bypasses the waypoint; --for all includes it, but "+
+			"restarts the pods")
+		return steps, notes, nil
+	}
+	labelled, more, err := f.podLabelSteps(pods, o.Waypoint)
+	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
+		"added to their pod templates"), err
+}
+
+// shiftTraffic returns the steps that send the given percentage of the
+// Services' connections to newWaypoint. All precondition checks are first, so
+// that a failed check changes no label. The waits for istiod are last.
+func (f *NamespaceState) shiftTraffic(services []*kubeObject, newWaypoint waypointRef, percent int) ([]Step, error) {
+	var checks, changes, waits []Step
+	var h waypointHandover
+	for _, s := range services {
+		handedOver, err := h.addService(f, s, newWaypoint, percent)
+		if err != nil {
+			return nil, err
+		}
+		first, then, err := f.serviceTrafficSteps(handedOver, newWaypoint, percent)
+		if err != nil {
+			return nil, err
+		}
+		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
+			shiftsTrafficBack(s, newWaypoint, percent) {
+			first = slices.Insert(first, 0, f.awaitFallbackStep(rest))
+		}
+		for _, step := range first {
+			if step.change != nil {
+				changes = append(changes, step)
+			} else if !slices.ContainsFunc(checks, func(c Step) bool { return slices.Equal(c.Args, step.Args) }) {
+				checks = append(checks, step)
+			}
+		}
+		waits = append(waits, then...)
+	}
+	return slices.Concat(checks, h.steps(), changes, waits), nil
+}
+
+// servicesForAccount returns the Services that select pods of the service
+// account. The notes name the Services that also select pods of other accounts.
+func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObject, notes []string, err error) {
+	if !slices.Contains(f.serviceAccounts(), account) {
+		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
+			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
+	}
+	for i := range f.Services {
+		s := &f.Services[i]
+		var others []string
+		selectsAccount := false
+		for j := range f.Pods {
+			p := &f.Pods[j]
+			switch {
+			case !s.selectsPod(p):
+			case p.serviceAccount() == account:
+				selectsAccount = true
+			case !slices.Contains(others, p.serviceAccount()):
+				others = append(others, p.serviceAccount())
+			}
+		}
+		if !selectsAccount {
+			continue
+		}
+		services = append(services, s)
+		if len(others) > 0 {
+			notes = append(notes, fmt.Sprintf("Service %s also selects pods of service account %s; its traffic to "+
+				"those pods will use the waypoint too", s.Metadata.Name, strings.Join(others, ", ")))
+		}
+	}
+	return services, notes, nil
+}
+
+// applyGatewayStep returns the step that creates the waypoint's Gateway or
+// updates the existing one.
+func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (Step, error) {
+	labels := jsonObject{waypointForLabel: o.For}
+	if revision := f.istiodRevision(o, services); revision != "" {
+		labels[revisionLabel] = revision
+	}
+	meta := jsonObject{"name": o.Waypoint, "namespace": f.namespaceName(), "labels": labels}
+	if o.Image != "" {
+		meta["annotations"] = jsonObject{proxyImageAnnotation: o.Image}
+	}
+	manifest := jsonObject{
+		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta,
+		"spec": jsonObject{
+			"gatewayClassName": waypointClass,
+			"listeners":        []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}},
+		},
+	}
+	b, err := yaml.Marshal(manifest)
+	return Step{
+		Args: []string{"apply", "-f", "-"}, Stdin: string(b),
+		change: &objectChange{"Gateway", f.namespaceName(), o.Waypoint, manifest},
+	}, err
+}
+
+// istiodRevision returns the revision label for the new Gateway:
+// o.IstiodRevision if set, or else the revision of the Services' current
+// waypoint, whose istiod would otherwise ignore the new Gateway. It returns ""
+// if there is neither. A revision label on the namespace already applies to
+// every Gateway in it.
+func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
+	if o.IstiodRevision != "" {
+		return o.IstiodRevision
+	}
+	for _, s := range services {
+		if p := f.waypointOf(s); p.namespace == f.namespaceName() {
+			if g := f.findGateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
+				return g.Metadata.Labels[revisionLabel]
+			}
+		}
+	}
+	return ""
+}
+
+// Canary returns the steps that send o.Percent percent of the connections to a
+// service account's Services through that account's waypoint, starting from any
+// current percentage. With 0 the waypoint gets no traffic, and with 100 it
+// becomes the Services' only waypoint. Percentages in between require Istio
+// 1.32; earlier versions ignore them.
+func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
+	newWaypoint, err := o.resolveWaypoint(f)
+	if err != nil {
+		return nil, nil, err
+	}
+	services, notes, err := f.servicesForAccount(o.Account)
+	// Include Services that use the waypoint but currently have no pods.
+	for i := range f.Services {
+		s := &f.Services[i]
+		own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+		canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+		if (own == newWaypoint || canary == newWaypoint) && !slices.Contains(services, s) {
+			services, err = append(services, s), nil
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case o.Percent > 0 && f.findGateway(o.Waypoint) == nil:
+		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
+			o.Waypoint, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
+	}
+	if o.Percent > 0 {
+		var more []string
+		if steps, more, err = f.retargetPolicies(newWaypoint, services); err != nil {
+			return nil, nil, err
+		}
+		var image *string
+		if g := f.findGateway(newWaypoint.name); !g.isDeployedWithoutIstiod() &&
+			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
+			image = new(g.Metadata.Annotations[proxyImageAnnotation])
+		}
+		notes, steps = append(notes, more...),
+			append(steps, f.awaitImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
+	}
+	sent, err := f.shiftTraffic(services, newWaypoint, o.Percent)
+	return append(steps, sent...), notes, err
+}
+
+func existingWaypointsHint(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return "; existing waypoints: " + strings.Join(names, ", ")
+}

@@ -1,0 +1,221 @@
+package rollout
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// A Step is one kubectl invocation, or a pause, in a rollout plan.
+type Step struct {
+	Args  []string
+	Stdin string // a manifest for standard input
+	// RepeatUntil, if not nil, repeats the invocation until its output meets
+	// the condition. Otherwise the invocation runs once.
+	RepeatUntil *OutputCondition
+	// change describes the step's effect on the cluster. It is nil for a step
+	// that only waits.
+	change *objectChange
+	// readiness, if set, replaces the kubectl invocation when the step is run,
+	// so that the command can report progress and the reason why a pod fails.
+	readiness *readinessCondition
+	// delay, if set, makes the step a pause instead of a kubectl invocation.
+	delay time.Duration
+}
+
+func pauseStep(d time.Duration) Step {
+	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, delay: d}
+}
+
+// An OutputCondition is met when a command's output contains Substring or, if
+// Absent is true, when it does not.
+type OutputCondition struct {
+	Substring string
+	Absent    bool
+}
+
+func (u *OutputCondition) isMet(output string) bool {
+	return strings.Contains(output, u.Substring) != u.Absent
+}
+
+// An objectChange is a JSON merge patch for an object, which is created if it
+// does not exist. A nil patch deletes the object.
+type objectChange struct {
+	kind, namespace, name string
+	patch                 jsonObject
+}
+
+type jsonObject = map[string]any
+
+// ShellCommand returns the step as shell commands that a user can run.
+func (s *Step) ShellCommand(k kubectl.Command) string {
+	line := k.CommandLine(s.Args...)
+	switch {
+	case s.delay > 0:
+		return strings.Join(s.Args, " ")
+	case s.readiness != nil:
+		for _, args := range slices.Backward(s.readiness.preliminaryKubectlCalls()) {
+			line = k.CommandLine(args...) + "\n" + line
+		}
+	case s.RepeatUntil != nil && s.RepeatUntil.Absent:
+		return "while " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
+	case s.RepeatUntil != nil:
+		return "until " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
+	case s.Stdin != "":
+		line += " <<'EOF'\n" + strings.TrimSpace(s.Stdin) + "\nEOF"
+	}
+	return line
+}
+
+// istiodTimeout is how long to wait for istiod to reflect a change in a
+// resource's status.
+const istiodTimeout = 2 * time.Minute
+
+// Run executes the steps in order and stops at the first failure, because later
+// steps rely on earlier ones. It writes kubectl's output to out and progress
+// messages to log.
+func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Writer) error {
+	for i := range steps {
+		var err error
+		switch s := &steps[i]; {
+		case s.readiness != nil:
+			read := func(ctx context.Context) (*waypointWorkload, error) {
+				return readWaypointWorkload(ctx, k, s.readiness.waypoint)
+			}
+			// All readiness waits precede the first change to a Service or a
+			// pod.
+			if err = s.readiness.pollUntilMet(ctx, read, log); err != nil {
+				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
+			}
+		case s.delay > 0:
+			select {
+			case <-ctx.Done():
+				err = ctx.Err()
+			case <-time.After(s.delay):
+			}
+		case s.RepeatUntil != nil:
+			err = s.pollUntilMet(ctx, k)
+		default:
+			var output []byte
+			output, err = k.Run(ctx, s.Stdin, s.Args...)
+			fmt.Fprint(out, string(output))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, istiodTimeout)
+	defer cancel()
+	last := ""
+	for {
+		b, err := k.Run(ctx, "", s.Args...)
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q",
+				istiodTimeout, k.CommandLine(s.Args...), last)
+		case err != nil:
+			return err
+		}
+		if last = string(b); s.RepeatUntil.isMet(last) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(300 * time.Millisecond):
+		}
+	}
+}
+
+// labelStep returns a step that sets the given labels on o in one update. A nil
+// value removes the label.
+func labelStep(o *kubeObject, labels jsonObject) Step {
+	return metadataUpdateStep("label", "labels", o, labels)
+}
+
+// annotateStep returns a step that sets the given annotations on o in one
+// update. A nil value removes the annotation.
+func annotateStep(o *kubeObject, annotations jsonObject) Step {
+	return metadataUpdateStep("annotate", "annotations", o, annotations)
+}
+
+func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) Step {
+	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
+	if o.Kind != "Namespace" {
+		args = append(args, "-n", o.Metadata.Namespace)
+	}
+	args = append(args, "--overwrite")
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if values[name] == nil {
+			args = append(args, name+"-")
+		} else {
+			args = append(args, fmt.Sprintf("%s=%v", name, values[name]))
+		}
+	}
+	return Step{
+		Args: args, change: &objectChange{
+			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
+		},
+	}
+}
+
+// patchStep returns a step that applies a JSON merge patch to o.
+func patchStep(o *kubeObject, patch jsonObject) Step {
+	b, _ := json.Marshal(patch) // only strings, so this cannot fail
+	return Step{
+		Args: []string{
+			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
+			"-p", string(b),
+		},
+		change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+	}
+}
+
+// kubectlResourceType returns the unambiguous kubectl resource type for the
+// kind of o, including the API group where needed.
+func kubectlResourceType(o *kubeObject) string {
+	group, _, ok := strings.Cut(o.APIVersion, "/")
+	kind := strings.ToLower(o.Kind)
+	if !ok || group == "apps" || group == "batch" {
+		return kind
+	}
+	return kind + "." + group
+}
+
+// awaitProgrammedStep returns a step that waits until istiod has programmed the
+// waypoint p. Traffic that is directed to a waypoint that does not exist
+// bypasses it and goes straight to the pods.
+func awaitProgrammedStep(p waypointRef) Step {
+	return Step{
+		Args: []string{
+			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
+			"--timeout=" + istiodTimeout.String(),
+		},
+	}
+}
+
+// awaitBindingStep returns a step that waits until istiod reports that the
+// Service o is bound to the given waypoint. If unbound is true, the step waits
+// until the Service is no longer bound to it.
+func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
+	return Step{
+		Args: []string{
+			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
+			`jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`,
+		},
+		// istiod's message is "Successfully attached to waypoint shop/cart",
+		// possibly followed by ". " and more text.
+		RepeatUntil: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
+	}
+}

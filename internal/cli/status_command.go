@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+)
+
+func statusCommand() *cobra.Command {
+	f := &rolloutFlags{}
+	var output string
+	var wait time.Duration
+	c := &cobra.Command{
+		Use:   "status [GATEWAY]",
+		Short: "Check that a waypoint works",
+		Long: `Check the observed state of a waypoint. GATEWAY defaults to the namespace's only
+waypoint, or to "waypoint". The checks are:
+
+  gateway        istiod has programmed the Gateway
+  replicas, pod  all pods are ready, and none fails to pull its image or to start
+  image          the pods run the requested image
+  binding        Services or pods use the waypoint
+  enrollment     their pods are in the ambient mesh
+  proxy          each replica responds and reports no problem
+  certificate    each replica has a valid certificate
+  istiod         each replica is connected to istiod
+  configuration  no replica has rejected configuration
+  traffic        the replicas have handled requests (only a warning)
+  policy         istiod has accepted the policies
+
+Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. The
+JSON output has the keys "namespace", "gateway", "ok" and "checks". Each check has
+a "name", a "result" (ok, warning or failed), a "message" and possibly a "hint".
+
+Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
+		Example: `  waypoint status cart-waypoint -n shop
+  waypoint status -n shop --wait 2m
+  waypoint status -n shop -o json | jq '.checks[] | select(.result != "ok")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if output != "text" && output != "json" {
+				return usageError{fmt.Errorf("invalid --output %q: must be text or json", output)}
+			}
+			if wait < 0 {
+				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
+			}
+			report, err := awaitStatus(c.Context(), wait, c.ErrOrStderr(), func() (*rollout.StatusReport, error) {
+				return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
+			})
+			if err != nil {
+				return err
+			}
+			if output == "json" {
+				err = printJSON(c, report)
+			} else {
+				_, err = io.WriteString(c.OutOrStdout(), formatStatus(report))
+			}
+			if err == nil && !report.OK {
+				return exitCode(1)
+			}
+			return err
+		},
+	}
+	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
+	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in "+
+		"progress")
+	complete.FlagValues(c, "output", "text", "json")
+	return f.register(c)
+}
+
+// awaitStatus calls the function check once a second until its report passes
+// with no rollout in progress, or until the duration limit has elapsed. It
+// returns the last report.
+func awaitStatus(ctx context.Context, timeout time.Duration, log io.Writer,
+	fetchReport func() (*rollout.StatusReport, error),
+) (*rollout.StatusReport, error) {
+	deadline, last := time.Now().Add(timeout), ""
+	for {
+		report, err := fetchReport()
+		if err != nil || report.OK && !report.RolloutInProgress || !time.Now().Before(deadline) {
+			return report, err
+		}
+		reason := "pods are being replaced"
+		for _, c := range report.Checks {
+			if c.Result == rollout.Failed {
+				reason = c.Message
+				break
+			}
+		}
+		if reason != last {
+			fmt.Fprintln(log, "waiting:", sanitizeForTerminal(reason))
+		}
+		last = reason
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func formatStatus(r *rollout.StatusReport) string {
+	marks := map[rollout.CheckResult]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
+	var b strings.Builder
+	for _, c := range r.Checks {
+		fmt.Fprintf(&b, "%-4s %s\n", marks[c.Result], sanitizeForTerminal(c.Message))
+		if c.Hint != "" {
+			fmt.Fprintf(&b, "     hint: %s\n", sanitizeForTerminal(c.Hint))
+		}
+	}
+	if r.OK {
+		fmt.Fprintf(&b, "\nWaypoint %s/%s is healthy.\n", r.Namespace, r.Gateway)
+	} else {
+		fmt.Fprintf(&b, "\nWaypoint %s/%s has failed checks.\n", r.Namespace, r.Gateway)
+	}
+	return b.String()
+}

@@ -1,0 +1,191 @@
+// Package top computes and formats the output of "waypoint top". It takes the
+// difference between two samples of a waypoint's /top admin endpoint, by route,
+// by policy and by failure cause.
+package top
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+// A Window holds the traffic statistics for the interval between two samples.
+// Scripts rely on its JSON form.
+type Window struct {
+	Node    string    `json:"node"`
+	EndTime time.Time `json:"at"`
+	// DurationSeconds is the length of the interval.
+	DurationSeconds float64        `json:"seconds"`
+	Routes          []RouteStats   `json:"routes"`
+	Policies        []PolicyStats  `json:"policies"`
+	Failures        []FailureStats `json:"failures"`
+	// Replicas is set if the window merges the replicas of a waypoint.
+	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
+}
+
+// RouteStats holds the statistics of one route in a Window. A Window lists the
+// routes with the most requests first.
+type RouteStats struct {
+	metrics.RouteKey
+	Requests uint64 `json:"requests"`
+	Errors   uint64 `json:"errors"`
+	Denied   uint64 `json:"denied"`
+	// Rate and DeniedRate are in requests per second.
+	Rate       float64 `json:"requests_per_second"`
+	DeniedRate float64 `json:"denied_per_second"`
+	ErrorRatio float64 `json:"error_share"` // errors per request that was not denied
+	// P50 and P99 are latency quantiles, in milliseconds, of the requests that
+	// were not denied. They overestimate by at most one eighth, and are -1 if
+	// there were no such requests.
+	P50 float64 `json:"p50_ms"`
+	P99 float64 `json:"p99_ms"`
+}
+
+// PolicyStats holds the decisions of one policy in a Window. A Window lists
+// denials first, starting with the most frequent.
+type PolicyStats struct {
+	admin.PolicyDecisionCount         // Decisions is the total since startup
+	DecisionsInWindow         uint64  `json:"in_window"`
+	DecisionsPerSecond        float64 `json:"per_second"`
+}
+
+// FailureStats counts one kind of request failure in a Window. A Window lists
+// the most frequent failures first, and orders ties by recency.
+type FailureStats struct {
+	diagnosis.FailureCount         // the total since startup
+	FailuresInWindow       uint64  `json:"in_window"`
+	FailuresPerSecond      float64 `json:"per_second"`
+}
+
+// NewWindow returns the traffic statistics for the interval between an earlier
+// and a later /top sample. A counter that was reset in between is counted from
+// zero.
+func NewWindow(from, to *admin.TopSnapshot) Window {
+	w := Window{
+		Node: to.Node, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
+		Routes:   []RouteStats{},
+		Policies: []PolicyStats{},
+	}
+	w.Replicas = to.Replicas
+	before := map[metrics.RouteKey]*metrics.RouteCounts{}
+	if from.CountingSince.Equal(to.CountingSince) {
+		for i := range from.Routes {
+			before[from.Routes[i].RouteKey] = &from.Routes[i]
+		}
+	}
+	for i := range to.Routes {
+		now, earlier := &to.Routes[i], before[to.Routes[i].RouteKey]
+		if earlier == nil {
+			earlier = &metrics.RouteCounts{}
+		}
+		r := RouteStats{
+			RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors,
+			Denied: now.Denied - earlier.Denied,
+		}
+		if r.Requests == 0 {
+			continue
+		}
+		r.Rate, r.DeniedRate = w.perSecond(r.Requests), w.perSecond(r.Denied)
+		if passed := r.Requests - r.Denied; passed > 0 {
+			r.ErrorRatio = float64(r.Errors) / float64(passed)
+		}
+		durations := subtractHistograms(now.Durations, earlier.Durations)
+		r.P50, r.P99 = latencyQuantileMillis(durations, 0.5), latencyQuantileMillis(durations, 0.99)
+		w.Routes = append(w.Routes, r)
+	}
+	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
+	w.computePolicyStats(from, to)
+	w.computeFailureStats(from, to)
+	return w
+}
+
+func (w *Window) computeFailureStats(from, to *admin.TopSnapshot) {
+	type kind struct{ cause, cluster, service, route, id string }
+	of := func(f *diagnosis.FailureCount) kind {
+		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.GroupID}
+	}
+	before := map[kind]uint64{}
+	for i := range from.Failures {
+		before[of(&from.Failures[i])] += from.Failures[i].Count
+	}
+	w.Failures = []FailureStats{}
+	for i := range to.Failures {
+		f := FailureStats{FailureCount: to.Failures[i], FailuresInWindow: to.Failures[i].Count}
+		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
+			f.FailuresInWindow -= earlier
+		}
+		f.FailuresPerSecond = w.perSecond(f.FailuresInWindow)
+		w.Failures = append(w.Failures, f)
+	}
+	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int {
+		return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow)
+	})
+}
+
+func (w *Window) computePolicyStats(from, to *admin.TopSnapshot) {
+	before := map[admin.PolicyDecisionCount]uint64{}
+	for _, p := range from.Policies {
+		n := p.Decisions
+		p.Decisions = 0
+		before[p] = n
+	}
+	for _, p := range to.Policies {
+		k := p
+		k.Decisions = 0
+		x := PolicyStats{PolicyDecisionCount: p, DecisionsInWindow: p.Decisions}
+		if earlier := before[k]; earlier <= p.Decisions {
+			x.DecisionsInWindow -= earlier
+		}
+		x.DecisionsPerSecond = w.perSecond(x.DecisionsInWindow)
+		w.Policies = append(w.Policies, x)
+	}
+	denied := func(p *PolicyStats) int {
+		if p.Result == "denied" {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(w.Policies, func(a, b PolicyStats) int {
+		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.DecisionsInWindow, a.DecisionsInWindow),
+			cmp.Compare(b.Decisions, a.Decisions))
+	})
+}
+
+func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.DurationSeconds, 0.001) }
+
+// subtractHistograms returns the first latency histogram minus the second. Both
+// must be sorted by bucket bound.
+func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.DurationCount {
+	out := slices.Clone(now)
+	for _, t := range earlier {
+		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int {
+			return cmp.Compare(d.Micros, us)
+		}); ok {
+			out[i].Count -= t.Count
+		}
+	}
+	return out
+}
+
+// latencyQuantileMillis returns the upper bound, in milliseconds, of the bucket
+// at which counts reaches the given fraction of its total. It returns -1 if
+// counts is empty.
+func latencyQuantileMillis(counts []metrics.DurationCount, fraction float64) float64 {
+	var all, cumulative uint64
+	for _, c := range counts {
+		all += c.Count
+	}
+	if all == 0 {
+		return -1
+	}
+	for _, c := range counts {
+		if cumulative += c.Count; float64(cumulative) >= fraction*float64(all) {
+			return float64(c.Micros) / 1000
+		}
+	}
+	return -1
+}

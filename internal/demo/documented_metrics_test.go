@@ -1,0 +1,107 @@
+package demo
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const repoRoot = "../../"
+
+// readAllDocs returns the concatenated contents of all pages in the
+// subdirectories of docs.
+func readAllDocs(t *testing.T) string {
+	t.Helper()
+	var all strings.Builder
+	pages, err := filepath.Glob(repoRoot + "docs/*/*.md")
+	if err != nil || len(pages) == 0 {
+		t.Fatal("no pages", err)
+	}
+	for _, p := range pages {
+		b, err := os.ReadFile(p) // a file in this repository
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(b)
+	}
+	return all.String()
+}
+
+// TestExportedMetricsAreDocumented verifies that every waypoint_* metric that a
+// running waypoint exports appears in the documentation.
+func TestExportedMetricsAreDocumented(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read}
+spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: [{operation: {methods: [GET]}}]}]}
+`})
+	for _, method := range []string{"GET", "POST"} {
+		sendRequest(t, s, method, "/hello", nil)
+	}
+	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", s.admin.PrometheusAddr()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	page, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), readAllDocs(t)
+	if len(names) < 20 {
+		t.Errorf("the page has only %d metrics of ours", len(names))
+	}
+	for _, m := range names {
+		if !strings.Contains(text, string(m[1])) {
+			t.Errorf("no page under docs/ says what %s is", m[1])
+		}
+	}
+}
+
+// TestMetricsPageIsComplete verifies that docs/reference/metrics.md lists every
+// metric defined in the source, including those that are exported only after a
+// failure.
+func TestMetricsPageIsComplete(t *testing.T) {
+	source, err := os.ReadFile(repoRoot + "waypoint/proxy_metrics.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile(repoRoot + "docs/reference/metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := regexp.MustCompile(`(?:Counter\(|Gauge\(|{Name: )"(\w+)"`).FindAllSubmatch(source, -1)
+	if len(names) < 40 {
+		t.Errorf("only %d metrics were found in the source", len(names))
+	}
+	for _, m := range names {
+		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
+			t.Errorf("docs/reference/metrics.md has no row for waypoint_%s", m[1])
+		}
+	}
+}
+
+// TestSettingsAreDocumented verifies that every GOWAYPOINT_* environment
+// variable appears in the documentation.
+func TestSettingsAreDocumented(t *testing.T) {
+	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
+	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypoint_env_vars.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range setting.FindAllSubmatch(b, -1) {
+		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
+			t.Errorf("no page under docs/ says what GOWAYPOINT_%s does", m[1])
+		}
+	}
+	if found < 7 {
+		t.Errorf("only %d settings were found in the source", found)
+	}
+}

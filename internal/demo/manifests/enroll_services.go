@@ -1,0 +1,113 @@
+package manifests
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const useWaypointLabel = "istio.io/use-waypoint"
+
+// recordTargets records the Gateways and Services that d targets, if d is a
+// policy or an extension.
+func (r *meshReader) recordTargets(d *manifestDocument) {
+	if !isPolicyOrExtension(d.Resource) {
+		return
+	}
+	spec := &outlineOf(d.Resource).Spec
+	for _, ref := range append(spec.TargetRefs, spec.TargetRef) {
+		switch w := (Waypoint{d.Namespace, ref.Name}); {
+		case ref.Kind == "Service":
+			r.targetedServices[serviceKey(d.Namespace, ref.Name)] = true
+		case ref.Kind == "Gateway" && !slices.Contains(r.targetedGateways, w):
+			r.targetedGateways = append(r.targetedGateways, w)
+		}
+	}
+}
+
+// labeledWaypoint returns the waypoint that the labels of s or of its Namespace
+// name. The name is empty if there is no such label. The built-in manifests'
+// label is ignored when they complete a user's manifests.
+func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
+	labels := s.doc.Labels
+	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
+		labels = r.namespaces[s.Namespace]
+	}
+	return Waypoint{cmp.Or(labels[useWaypointLabel+"-namespace"], s.Namespace), labels[useWaypointLabel]}
+}
+
+// possibleWaypoint returns a waypoint that the demo does not run, that has
+// policies or extensions, and that the unlabeled Service s could be meant for.
+func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
+	var elsewhere Waypoint
+	for _, w := range r.targetedGateways {
+		if forServices, defined := r.gateways[w]; w == r.mesh.Waypoint || defined && !forServices {
+			continue
+		}
+		if w.Namespace == s.Namespace {
+			return w, true
+		}
+		elsewhere = cmp.Or(elsewhere, w)
+	}
+	// A user's Service without a waypoint in its namespace could use any.
+	hasOwn := s.BuiltIn || s.Namespace == r.mesh.Waypoint.Namespace || r.waypointNamespaces[s.Namespace]
+	return elsewhere, elsewhere.Name != "" && !hasOwn
+}
+
+// enrollServices determines which Services use the waypoint. A Service is left
+// out if calling it through the demo's waypoint could bypass the policies of
+// another waypoint.
+func (r *meshReader) enrollServices() error {
+	// Manifests often leave the label to "istioctl waypoint apply
+	// --enroll-namespace".
+	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
+		name := r.labeledWaypoint(s).Name
+		return name != "" && name != "none"
+	})
+	if enrollAll && !r.usesDefaults {
+		r.warnings.add("Gateway "+r.mesh.Waypoint.String(),
+			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
+			useWaypointLabel)
+	}
+	var excluded []string
+	exclude := func(s loadedService, verb string, other Waypoint) {
+		problem := fmt.Sprintf("cannot be called because it %s the waypoint %s, which the demo does not run",
+			verb, other)
+		r.warnf(s.doc, "%s", problem)
+		excluded = append(excluded, s.doc.String()+" "+problem)
+		if forServices, defined := r.gateways[other]; forServices || !defined && r.assumedWaypoint {
+			r.alternativeWaypoint = cmp.Or(r.alternativeWaypoint, other)
+		}
+	}
+	for _, s := range r.services {
+		list := &r.mesh.ServicesWithoutWaypoint
+		switch w := r.labeledWaypoint(s); {
+		case w == r.mesh.Waypoint:
+			list = &r.mesh.Services
+		case w.Name == "none", w.Name == "" && !enrollAll:
+		case w.Name == "":
+			if other, ok := r.findAlternativeWaypoint(s); ok {
+				exclude(s, "could be meant for", other)
+			} else {
+				list = &r.mesh.Services
+			}
+		case !enrollAll, slices.Contains(r.targetedGateways, w),
+			// ALLOW policies add up, so those of the demo's waypoint could
+			// allow a request that the Service's own policies do not.
+			slices.Contains(r.targetedGateways, r.mesh.Waypoint) && r.targetedServices[serviceKey(s.Namespace, s.Name)]:
+			exclude(s, "uses", w)
+		default:
+			list = &r.mesh.Services
+		}
+		*list = append(*list, s.Service)
+	}
+	if len(r.mesh.Services) > 0 {
+		r.alternativeWaypoint = Waypoint{}
+		return nil
+	}
+	problem := fmt.Sprintf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",
+		useWaypointLabel, r.mesh.Waypoint.Name)
+	return errors.New(strings.Join(append(excluded, problem), "\n"))
+}

@@ -1,0 +1,76 @@
+package manifests
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// clusterSuffix ends the fully qualified host name of every Service.
+const clusterSuffix = ".svc." + TrustDomain
+
+// commonTopLevelDomains are the suffixes that suggest an internet host. The
+// public suffix list is too broad for this, because it has many words that are
+// ordinary namespace names, such as shop and prod.
+const commonTopLevelDomains = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local internal" +
+	" at au be br ca ch cn cz de dk es eu fi fr ie il in it jp kr mx nl no nz pl pt ru se sg tw ua uk us za "
+
+// A hostParser determines which Service the host of a VirtualService or
+// DestinationRule names. The zero value is ready to use.
+type hostParser struct {
+	namespaces map[string]bool // defined, or containing an object
+	external   map[string]bool // hosts of ServiceEntries
+}
+
+// observe records the namespace and the external hosts that r defines.
+func (p *hostParser) recordNamespaceAndHosts(r *manifest.Resource) {
+	if p.namespaces == nil {
+		p.namespaces, p.external = map[string]bool{}, map[string]bool{}
+	}
+	p.namespaces[r.Namespace] = true
+	switch r.Kind {
+	case "Namespace":
+		p.namespaces[r.Name] = true
+	case "ServiceEntry":
+		for _, host := range outlineOf(r).Spec.Hosts {
+			p.external[host] = true
+		}
+	}
+}
+
+// parse returns the Service that a host such as cart, cart.shop or
+// cart.shop.svc.cluster.local names. It returns false for wildcards and for
+// hosts outside the cluster, such as httpbin.org.
+func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace, name string, ok bool) {
+	name, rest, _ := strings.Cut(host, ".")
+	namespace, suffix, _ := strings.Cut(rest, ".")
+	switch {
+	case name == "", strings.Contains(host, "*"), !slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix):
+		return "", host, false
+	case namespace != "" && suffix == "":
+		if p.external[host] || !p.namespaces[namespace] && strings.Contains(commonTopLevelDomains, " "+namespace+" ") {
+			return "", host, false
+		}
+	}
+	return cmp.Or(namespace, defaultNamespace), name, true
+}
+
+// parseHost returns the Service that host names in d. It warns about a partly
+// qualified name, which works in the demo but not in a cluster.
+func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, name string, ok bool) {
+	namespace, name, ok = r.hosts.parseServiceHost(host, d.Namespace)
+	if ok && host != name && !strings.HasSuffix(host, clusterSuffix) {
+		r.warnf(d, "the demo treats the host %q as a Service, but istiod does not expand such names; use %s",
+			host, name+"."+namespace+clusterSuffix)
+	}
+	return namespace, name, ok
+}
+
+// wildcardSuffix returns the text after the asterisk if host is a wildcard that
+// can match a Service.
+func wildcardSuffix(host string) (suffix string, ok bool) {
+	suffix, ok = strings.CutPrefix(host, "*")
+	return suffix, ok && (strings.HasSuffix(suffix, clusterSuffix) || strings.HasSuffix(clusterSuffix, suffix))
+}

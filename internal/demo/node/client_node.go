@@ -1,0 +1,108 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/hboneclient"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// A Client is the demo's client node. Like ztunnel, it opens tunnels through
+// the waypoint with the certificate of the calling pod, and uses separate
+// connections for each pod. It is safe for concurrent use.
+type Client struct {
+	ca      *ca.CA
+	network *Network
+
+	mu    sync.Mutex
+	conns map[connKey]*h2.Conn
+}
+
+type connKey struct {
+	source   manifests.Account
+	ip       netip.Addr
+	waypoint netip.AddrPort
+}
+
+// NewClient returns a client node that obtains certificates from authority and
+// dials through network.
+func NewClient(authority *ca.CA, network *Network) *Client {
+	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
+}
+
+// Tunnel opens an HBONE tunnel from the given client pod to target, which is a
+// VIP:port, through the waypoint at the given address. The waypoint's
+// certificate must have the given identity.
+func (c *Client) OpenTunnel(
+	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
+) (net.Conn, error) {
+	k := connKey{from.Account, from.IP, waypoint}
+	for try := 0; ; try++ {
+		conn, err := c.connFor(ctx, k, identity)
+		if err != nil {
+			return nil, fmt.Errorf("cannot connect to the waypoint: %w", err)
+		}
+		stream, err := conn.Open()
+		if err != nil { // closed, or at its stream limit
+			c.removeConn(k, conn)
+			if try == 0 {
+				continue
+			}
+			return nil, err
+		}
+		headers := []header.Field{{Name: "forwarded", Value: fmt.Sprintf("for=%q", netip.AddrPortFrom(from.IP, 0))}}
+		t, err := hbone.Connect(ctx, stream, target, headers, false)
+		if err != nil {
+			return nil, err
+		}
+		return hbone.ToNetConn(t), nil
+	}
+}
+
+func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
+		return conn, nil
+	}
+	cert, err := c.ca.Issue(k.source.Principal())
+	if err != nil {
+		return nil, err
+	}
+	raw, err := c.network.DialFrom(ctx, k.ip, k.waypoint.String())
+	if err != nil {
+		return nil, err
+	}
+	conn, err := hboneclient.Connect(ctx, raw, cert, c.ca.Pool(), identity)
+	if err != nil {
+		return nil, err
+	}
+	c.conns[k] = conn
+	return conn, nil
+}
+
+func (c *Client) removeConn(k connKey, conn *h2.Conn) {
+	c.mu.Lock()
+	if c.conns[k] == conn {
+		delete(c.conns, k)
+	}
+	c.mu.Unlock()
+}
+
+// Close closes all connections to the waypoint.
+func (c *Client) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		conn.Close(nil)
+	}
+	clear(c.conns)
+}

@@ -1,0 +1,301 @@
+package demo
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/demo/node"
+)
+
+// These request headers select the client, the destination and the JWT claims
+// of a demo request. They are removed before the request is forwarded.
+const (
+	clientHeader  = "X-Demo-As" // service account: name or namespace/name
+	serviceHeader = "X-Demo-To" // name or name.namespace, with optional :port
+	// claimsHeader holds JSON claims, which the demo signs and sends as a
+	// bearer token.
+	claimsHeader = "X-Demo-Claims"
+)
+
+// defaultListenAddr is the default address for test requests, as shown in the
+// documentation.
+const defaultListenAddr = "127.0.0.1:8080"
+
+// A frontend is the demo's HTTP listener for test requests. It forwards each
+// request through the waypoint as if a pod in the mesh had sent it.
+type frontend struct {
+	env      *environment
+	listener net.Listener
+	server   *http.Server
+
+	mu         sync.Mutex
+	transports map[transportKey]*http.Transport
+}
+
+// A transportKey identifies the transport for one client pod and HTTP version.
+type transportKey struct {
+	pod     netip.Addr
+	account manifests.Account
+	http2   bool
+}
+
+func newFrontend(s *environment) (*frontend, error) {
+	l, err := s.listen(s.opts.ListenAddr, defaultListenAddr)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen for requests: %w", err)
+	}
+	e := &frontend{env: s, listener: l, transports: map[transportKey]*http.Transport{}}
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
+	e.server = &http.Server{Handler: e, ReadHeaderTimeout: time.Minute, Protocols: protocols}
+	go func() { _ = e.server.Serve(l) }() // returns when close is called
+	return e, nil
+}
+
+func (e *frontend) addr() string { return e.listener.Addr().String() }
+
+func (e *frontend) close() {
+	_ = e.server.Close()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, t := range e.transports {
+		t.CloseIdleConnections()
+	}
+}
+
+// ServeHTTP forwards r through the waypoint. A request that arrives during
+// startup waits until the waypoint is configured.
+func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	select {
+	case <-e.env.ready:
+	case <-r.Context().Done():
+		return
+	}
+	mesh := e.env.mesh.Load()
+	clientPod, err := findClientPod(mesh, r.Header.Get(clientHeader))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	service, port, err := findDestination(mesh, cmp.Or(r.Header.Get(serviceHeader), meshHost(r.Host)))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	var claims map[string]any
+	if text := r.Header.Get(claimsHeader); text != "" {
+		var token string
+		if token, claims, err = e.env.issuer.signToken(mesh, text); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		r.Header.Set("Authorization", "Bearer "+token)
+		r.Header.Del(claimsHeader)
+	}
+	r.Header.Del(clientHeader)
+	r.Header.Del(serviceHeader)
+	if r.Header.Get("X-Request-Id") == "" {
+		r.Header.Set("X-Request-Id", newRequestID())
+	}
+	x := &requestRecord{
+		start: time.Now(), client: clientPod, service: service, port: port, method: r.Method, uri: r.URL.RequestURI(),
+		header:    r.Header.Clone(),
+		requestID: r.Header.Get("X-Request-Id"), claims: claims, host: fmt.Sprintf("%s:%d", service.Name, port),
+	}
+	if h := meshHost(r.Host); h != "" {
+		x.host = r.Host
+	}
+	proxy := &httputil.ReverseProxy{
+		Transport: e.transportFor(clientPod, r.ProtoMajor == 2),
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme = "http"
+			if at := service.Port(port); at != nil && at.Protocol == manifests.TLS {
+				p.Out.URL.Scheme = "https"
+			}
+			p.Out.URL.Host = netip.AddrPortFrom(service.VIP, port).String()
+			p.Out.Host = x.host
+		},
+		ModifyResponse: func(resp *http.Response) error {
+			x.status, x.respondingPod = resp.StatusCode, resp.Header.Get(node.InstanceHeader)
+			return nil
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			x.err = err
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		},
+	}
+	ctx, done := trackTunnel(r)
+	defer done()
+	proxy.ServeHTTP(w, r.WithContext(ctx))
+	x.latency, x.mesh = time.Since(x.start), e.env.activeMesh.Load()
+	e.env.requestLog.addRequest(x)
+}
+
+// transportFor returns the transport for requests from clientPod. Each of its
+// connections is an HBONE tunnel through the waypoint.
+func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	t := e.transports[transportKey{clientPod.IP, clientPod.Account, http2}]
+	if t == nil {
+		s := e.env
+		waypoint := manifests.Account(s.mesh.Load().Waypoint).Principal()
+		protocols := new(http.Protocols)
+		protocols.SetHTTP1(!http2)
+		protocols.SetUnencryptedHTTP2(http2)
+		t = &http.Transport{
+			Protocols:          protocols,
+			DisableCompression: true, // pass the pod's response on unchanged
+			IdleConnTimeout:    time.Minute,
+			TLSClientConfig: &tls.Config{
+				InsecureSkipVerify: true,
+			}, // the backend is the demo's or the user's
+			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+				conn, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008),
+					waypoint, address)
+				if err != nil {
+					return nil, err
+				}
+				return &clientTunnel{Conn: conn}, nil
+			},
+		}
+		e.transports[transportKey{clientPod.IP, clientPod.Account, http2}] = t
+	}
+	return t
+}
+
+// defaultClientAccount is the service account that sends requests that do not
+// name a client, provided that the account exists.
+const defaultClientAccount = "curl"
+
+// findClientPod returns the pod of the service account name, and creates a
+// client if the manifests have no such pod. If name is empty, it returns the
+// pod of curl, or else the first pod that is not behind a Service.
+func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
+	ns, account, ok := strings.Cut(name, "/")
+	if !ok {
+		ns, account = "", name
+	}
+	serves := map[manifests.Account]bool{}
+	for _, s := range m.Services {
+		for _, p := range m.Endpoints(s) {
+			serves[p.Account] = true
+		}
+	}
+	var first *manifests.Pod
+	for _, p := range m.Pods {
+		switch {
+		case name != "" && p.Account.Name == account && (ns == "" || p.Account.Namespace == ns):
+			return p, nil
+		case name == "" && p.Account.Name == defaultClientAccount:
+			return p, nil
+		case first == nil && !serves[p.Account]:
+			first = p
+		}
+	}
+	if name == "" && first == nil && len(m.Pods) > 0 {
+		first = m.Pods[0]
+	}
+	if name == "" && first != nil {
+		return first, nil
+	}
+	if name == "" {
+		account = defaultClientAccount
+	}
+	a := manifests.Account{Namespace: cmp.Or(ns, "default"), Name: account}
+	if !a.IsValid() {
+		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase",
+			clientHeader, name)
+	}
+	return manifests.NewClient(a), nil
+}
+
+// meshHost returns host if it could name a Service. It returns "" for localhost
+// and IP addresses, which refer to the demo's own listener.
+func meshHost(host string) string {
+	name := host
+	if h, _, err := net.SplitHostPort(host); err == nil {
+		name = h
+	}
+	if name == "localhost" || net.ParseIP(strings.Trim(name, "[]")) != nil {
+		return ""
+	}
+	return host
+}
+
+// findDestination returns the Service and port of a destination such as "cart"
+// or "cart:80", among the Services that use the waypoint. If the destination is
+// empty, it uses the Service chosen by defaultServiceName. If the destination
+// has no port, it uses the Service's first port.
+func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, error) {
+	name, port := to, uint16(0)
+	if to == "" {
+		name = defaultServiceName(m)
+	}
+	if host, text, err := net.SplitHostPort(to); err == nil {
+		n, err := strconv.ParseUint(text, 10, 16)
+		if err != nil {
+			return nil, 0, fmt.Errorf("%s: invalid port %q", serviceHeader, text)
+		}
+		name, port = host, uint16(n)
+	}
+	i := slices.IndexFunc(m.Services, func(s *manifests.Service) bool {
+		fqdn := s.Host()
+		return name == "" || name == s.Name || name == fqdn ||
+			strings.HasPrefix(name, s.Name+"."+s.Namespace) && strings.HasPrefix(fqdn+".", name+".")
+	})
+	if i < 0 {
+		var names []string
+		for _, s := range m.Services {
+			names = append(names, s.Name+"."+s.Namespace)
+		}
+		return nil, 0,
+			fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", serviceHeader, to, names)
+	}
+	s := m.Services[i]
+	if port == 0 && len(s.Ports) > 0 {
+		port = s.Ports[0].Number
+	}
+	return s, port, nil
+}
+
+// defaultServiceName returns the Service, as name.namespace, for requests that
+// do not name one. It is the first Service that a policy targets, or else the
+// first Service. The user's Services take precedence over the built-in ones.
+func defaultServiceName(m *manifests.Mesh) string {
+	all := slices.DeleteFunc(slices.Clone(m.Services), func(s *manifests.Service) bool { return s.BuiltIn })
+	if len(all) == 0 {
+		all = m.Services
+	}
+	for _, p := range m.Policies {
+		for _, ref := range p.Spec.GetTargetRefs() {
+			if s := m.Service(cmp.Or(ref.GetNamespace(), p.Namespace), ref.GetName()); ref.GetKind() == "Service" &&
+				slices.Contains(all, s) {
+				return s.Name + "." + s.Namespace
+			}
+		}
+	}
+	return all[0].Name + "." + all[0].Namespace
+}
+
+// newRequestID returns a random UUID for the x-request-id header.
+func newRequestID() string {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // crypto/rand does not fail
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}

@@ -1,0 +1,249 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// ErrUnexpectedResponse is returned by [RunScenarioOnce] if any response
+// differs from the expected one.
+var ErrUnexpectedResponse = errors.New("some responses were not as expected")
+
+// A probeResult is the outcome of one probe.
+type probeResult struct {
+	stepTitle string
+	scriptedRequest
+	status              int
+	body                string
+	responseCodeDetails string // response code details from the access log
+	mismatch            string // empty if the response is as expected
+}
+
+// RunScenarioOnce starts the demo, runs the built-in scenario, prints a table
+// of the results, and stops the demo. It returns [ErrUnexpectedResponse] if any
+// response differs from the expected one.
+func RunScenarioOnce(ctx context.Context, o Options) error {
+	return runScenario(ctx, o, scenario)
+}
+
+func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error {
+	if len(o.Paths) > 0 {
+		return errors.New("--once runs a built-in scenario and cannot be used with -f")
+	}
+	base, err := embeddedFiles("default")
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	s, err := startEnvironment(ctx, o, base)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n",
+		time.Since(began).Round(time.Millisecond))
+	var results []*probeResult
+	byID := map[string]*probeResult{}
+	seen := s.requestLog.watch()
+	for _, st := range scenario {
+		files, err := st.manifestFiles(base)
+		if err != nil {
+			return err
+		}
+		if err := s.applyManifests(ctx, files); err != nil {
+			return fmt.Errorf("step %q: %w", st.title, err)
+		}
+		for _, p := range st.probes {
+			r := &probeResult{stepTitle: st.title, scriptedRequest: p}
+			id := newRequestID()
+			byID[requestIDKey(id)] = r
+			results = append(results, r)
+			if err := s.sendProbe(ctx, r, id); err != nil {
+				r.mismatch = err.Error()
+			}
+		}
+	}
+	collectLogDetails(ctx, seen, byID)
+	bad := 0
+	for _, r := range results {
+		if r.compareWithExpected(); r.mismatch != "" {
+			bad++
+		}
+	}
+	printProbeResults(o.Out, results)
+	if err := s.waitForSpans(o.Out); err != nil {
+		return err
+	}
+	fmt.Fprintf(o.Out, "%d of %d as expected\n", len(results)-bad, len(results))
+	if bad > 0 {
+		fmt.Fprintf(o.Out, "waypoint log: %s\n", s.logFile)
+		return ErrUnexpectedResponse
+	}
+	s.removeLogFile()
+	return nil
+}
+
+// manifestFiles returns the manifests for the step: base without the step's
+// omitted file, plus its extra files.
+func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
+	var out []manifests.File
+	for _, f := range base {
+		if f.Name != st.omittedFile {
+			out = append(out, f)
+		}
+	}
+	extra, err := embeddedFiles("once")
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range st.extraFiles {
+		found := false
+		for _, f := range extra {
+			if f.Name == name {
+				out, found = append(out, f), true
+			}
+		}
+		if !found {
+			return nil, fmt.Errorf("no manifest %s", path.Join("once", name))
+		}
+	}
+	return out, nil
+}
+
+// probeTimeout is the time limit for one probe. It is generous, because all
+// traffic is local.
+const probeTimeout = 10 * time.Second
+
+// sendProbe sends the probe's request to the demo's listener, as curl would,
+// and stores the response in r. If the probe expects a particular backend, it
+// repeats the request until that backend responds.
+func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	defer c.CloseIdleConnections()
+	// Load balancing may pick any endpoint, so a probe that expects a
+	// particular version repeats the request until that version responds.
+	for try := 0; ; try++ {
+		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.frontend.addr()+r.path, strings.NewReader(""))
+		if err != nil {
+			return err
+		}
+		req.Header.Set("X-Request-Id", id)
+		req.Header.Set(serviceHeader, "helloworld:5000")
+		if r.client != "" {
+			req.Header.Set(clientHeader, r.client)
+		}
+		for name, v := range r.header {
+			req.Header.Set(name, v)
+		}
+		resp, err := c.Do(req)
+		if err != nil {
+			return err
+		}
+		b, err := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		if err != nil {
+			return err
+		}
+		r.status, r.body = resp.StatusCode, string(b)
+		if loc := resp.Header.Get("Location"); loc != "" {
+			r.body = "Location: " + loc
+		}
+		if !r.loadBalanced || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
+			return nil
+		}
+	}
+}
+
+// collectLogDetails waits for the access log entries of the probes and stores
+// their response code details in the results.
+func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*probeResult) {
+	timeout := time.After(3 * time.Second) // the log is flushed every second
+	missing := len(byID)
+	for missing > 0 {
+		select {
+		case x := <-seen:
+			if r := byID[requestIDKey(x.requestID)]; r != nil && r.responseCodeDetails == "" {
+				r.responseCodeDetails = x.logEntry.ResponseCodeDetails
+				missing--
+			}
+		case <-timeout:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// compareWithExpected compares r with the probe's expectations and describes
+// any difference in r.mismatch.
+func (r *probeResult) compareWithExpected() {
+	switch {
+	case r.mismatch != "":
+	case r.status != r.wantStatus:
+		r.mismatch = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
+	case r.method != http.MethodHead && !strings.Contains(r.body, r.wantBody):
+		r.mismatch = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
+	case r.responseCodeDetails != r.wantDetails:
+		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.responseCodeDetails, r.wantDetails)
+	}
+}
+
+func printProbeResults(out io.Writer, results []*probeResult) {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "  request\tclient\texpected\tgot\tdecided by\t\n")
+	last := ""
+	for _, r := range results {
+		if r.stepTitle != last {
+			fmt.Fprintf(w, "%s\t\t\t\t\t\n", r.stepTitle)
+			last = r.stepTitle
+		}
+		name := r.method + " " + r.path
+		for k, v := range r.header {
+			name += fmt.Sprintf(" (%s: %s)", k, v)
+		}
+		outcome := "ok"
+		if r.mismatch != "" {
+			outcome = "UNEXPECTED: " + r.mismatch
+		}
+		clientName := r.client
+		if clientName == "" {
+			clientName = defaultClientAccount
+		}
+		want := r.wantBody
+		if r.method == http.MethodHead {
+			want = "" // HEAD has no body
+		}
+		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, clientName, r.wantStatus, shortBody(want), r.status,
+			shortBody(r.body), r.responseCodeDetails, outcome)
+	}
+	_ = w.Flush() // an output error does not fail the demo
+}
+
+func shortBody(s string) string {
+	s, _, _ = strings.Cut(s, "\n")
+	s, _, _ = strings.Cut(s, ", instance")
+	return strings.TrimPrefix(s, "Hello version: ")
+}
+
+// waitForSpans waits until the demo's collector has received a span, and writes
+// the number of spans to out.
+func (s *environment) waitForSpans(out io.Writer) error {
+	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		if n, name := s.collector.receivedSpans(); n > 0 {
+			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)
+			return nil
+		}
+	}
+	return errors.New("the demo's collector received no spans")
+}

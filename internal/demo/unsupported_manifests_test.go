@@ -1,0 +1,297 @@
+package demo
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// object returns a manifest. The id is NAMESPACE/NAME, optionally followed by a
+// comma and further metadata.
+func manifestYAML(kind, id, spec string) string {
+	version := map[string]string{
+		"Service": "v1", "Namespace": "v1", "AuthorizationPolicy": "security.istio.io/v1",
+		"Gateway": "gateway.networking.k8s.io/v1", "HTTPRoute": "gateway.networking.k8s.io/v1",
+		"VirtualService": "networking.istio.io/v1", "DestinationRule": "networking.istio.io/v1",
+		"GRPCRoute": "gateway.networking.k8s.io/v1", "TrafficExtension": "extensions.istio.io/v1alpha1",
+	}[kind]
+	namespace, name, _ := strings.Cut(id, "/")
+	return fmt.Sprintf("---\napiVersion: %s\nkind: %s\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n",
+		version, kind, namespace, name, spec)
+}
+
+func waypointObject(id string) string {
+	return manifestYAML("Gateway", id,
+		"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]")
+}
+
+func serviceObject(id string) string {
+	return manifestYAML("Service", id, "ports: [{name: http, port: 80}]")
+}
+
+func gatewayPolicy(namespace, gateway, action string) string {
+	return manifestYAML("AuthorizationPolicy", namespace+"/for-"+gateway, fmt.Sprintf(
+		"targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: %s}], action: %s, rules: [{}]",
+		gateway, action))
+}
+
+func servicePolicy(id, service, rest string) string {
+	return manifestYAML("AuthorizationPolicy", id,
+		fmt.Sprintf(`targetRefs: [{group: "", kind: Service, name: %s}], rules: [{}], %s`, service, rest))
+}
+
+// respondWith returns a VirtualService that responds to all requests for host.
+func directResponseYAML(id, host string, status int) string {
+	return manifestYAML("VirtualService", id,
+		fmt.Sprintf("hosts: [%q], http: [{directResponse: {status: %d}}]", host, status))
+}
+
+// TestSkippingAllowsNoRequest verifies the response to a request for manifests
+// that the demo cannot simulate in full. Status 400 means that the Service
+// cannot be called.
+func TestSkippingAllowsNoRequest(t *testing.T) {
+	const (
+		hello     = "helloworld.default.svc.cluster.local"
+		usesOther = ", labels: {istio.io/use-waypoint: other}"
+		toHello   = "route: [{destination: {host: helloworld}}]"
+	)
+	two := waypointObject("a/waypoint") + waypointObject("b/waypoint")
+	for name, c := range map[string]struct {
+		manifests, to string
+		status        int
+		warning       string
+	}{
+		"second waypoint": {
+			two + serviceObject("a/x") + serviceObject("b/z") + gatewayPolicy("b", "waypoint", "DENY"),
+			"z", 400, "b/z: cannot be called because it could be meant for the waypoint b/waypoint",
+		},
+		"second waypoint without policies": {
+			two + serviceObject("b/z") + directResponseYAML("b/v", "z", 204), "z", 204, "only one waypoint",
+		},
+		"first waypoint without Services": {
+			two + serviceObject("b/z") + gatewayPolicy("b", "waypoint", "DENY"), "z", 403, "one waypoint, b/waypoint",
+		},
+		"extension of a second waypoint": {
+			two + serviceObject("a/x") + serviceObject("c/z") + manifestYAML("TrafficExtension", "b/e",
+				"targetRef: {kind: Gateway, name: waypoint}, lua: {inlineCode: x}"),
+			"z", 400, "the waypoint b/waypoint",
+		},
+		"label for another waypoint": {
+			serviceObject("b/z"+usesOther) + gatewayPolicy("default", "waypoint", "ALLOW") +
+				gatewayPolicy("b", "other", "DENY"),
+			"z", 400, "it uses the waypoint b/other",
+		},
+		"ALLOW of a waypoint that the Service does not use": {
+			serviceObject("b/z"+usesOther) + gatewayPolicy("default", "waypoint", "ALLOW") +
+				servicePolicy("b/p", "z", "action: ALLOW"),
+			"z", 400, "it uses the waypoint b/other",
+		},
+		"label for a waypoint without policies": {
+			serviceObject("b/z"+usesOther) + servicePolicy("b/p", "z", "action: DENY"), "z", 403, "",
+		},
+		"second undefined Gateway": {
+			gatewayPolicy("a", "waypoint", "ALLOW") + gatewayPolicy("default", "waypoint", "DENY"),
+			"helloworld", 403, "a/for-waypoint: not enforced",
+		},
+		"namespace wildcard": {
+			directResponseYAML("default/v", "*.default.svc.cluster.local", 403), "helloworld", 403, "",
+		},
+		"full wildcard": {directResponseYAML("default/v", "*", 403), "helloworld", 403, ""},
+		"wildcard from another namespace": {
+			directResponseYAML("other/v", "*.svc.cluster.local", 403), "helloworld", 200, "matches no Service",
+		},
+		"wildcard for another port": {
+			manifestYAML("VirtualService", "default/v", `hosts: ["*"], http: [{match: [{port: 1}], `+toHello+"}]"),
+			"helloworld", 200, "",
+		},
+		"VirtualService from another namespace": {
+			directResponseYAML("a/a", hello, 204) + directResponseYAML("default/v", hello, 403),
+			"helloworld", 403, "a/a: skipped for Service default/helloworld",
+		},
+		"VirtualService next to an assumed waypoint": {
+			directResponseYAML("default/a", "z.b.svc.cluster.local", 204) + directResponseYAML("b/v", "z", 403),
+			"z", 403, "",
+		},
+		"VirtualService that is not exported": {
+			manifestYAML("VirtualService", "default/a", "hosts: [helloworld], exportTo: [x], http: [{"+toHello+"}]") +
+				directResponseYAML("default/v", hello, 403),
+			"helloworld", 403, "spec.exportTo",
+		},
+		"VirtualServices by name": {
+			directResponseYAML("default/b", hello, 204) + directResponseYAML("default/a", hello, 403),
+			"helloworld", 403, "",
+		},
+		"VirtualServices by age": {
+			directResponseYAML("default/a", hello, 204) +
+				directResponseYAML(`default/b, creationTimestamp: "2020-01-01T00:00:00Z"`, hello, 403),
+			"helloworld", 403, "",
+		},
+		"partly qualified host": {
+			directResponseYAML("shop/v", "cart.shop", 403), "cart", 403, "istiod does not expand",
+		},
+		"undefined namespace": {
+			directResponseYAML("default/v", "cart.shop", 403), "cart", 403, "istiod does not expand",
+		},
+		"namespace named like a domain": {
+			directResponseYAML("dev/v", "cart.dev", 403), "cart", 403, "istiod does not expand",
+		},
+		"internet host": {
+			manifestYAML("DestinationRule", "default/d", "host: httpbin.org"), "httpbin", 400, "is not a Service",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
+			if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": c.to}); status != c.status {
+				t.Errorf("got %d %s, want %d", status, body, c.status)
+			}
+			got := strings.Join(s.mesh.Load().Warnings, "\n")
+			if !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
+				t.Errorf("warnings = %q, want %q", got, c.warning)
+			}
+		})
+	}
+}
+
+func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
+	allow := servicePolicy("default/allow", "helloworld", "action: ALLOW")
+	deny := servicePolicy("default/deny", "helloworld", "action: DENY")
+	oldAllow := servicePolicy("default/allow", "helloworld", "action: AUDIT")
+	for name, c := range map[string]struct {
+		files map[string]string // in addition to allow.yaml and sec/deny.yaml
+		err   string
+	}{
+		"CUSTOM policy": {map[string]string{
+			"ext/a.yaml": servicePolicy("default/c", "helloworld", "action: CUSTOM, provider: {name: x}"),
+		}, "external authorization"},
+		"policy with a syntax error": {map[string]string{"ext/a.yaml": deny + "x: ["}, "invalid YAML"},
+		"policy in values.yaml":      {map[string]string{"values.yaml": deny + "x: ["}, "invalid YAML"},
+		"policy with the wrong group": {map[string]string{
+			"ext/a.yaml": strings.Replace(deny, "security.", "networking.", 1),
+		}, "apiVersion"},
+		"conflicting policy": {map[string]string{"sec/old.yaml": oldAllow}, "defined more than once"},
+		"old copy":           {files: map[string]string{"old/allow.yaml": oldAllow}},
+		"unrelated error":    {files: map[string]string{"ci/job.yaml": "x: ["}},
+		"redefined Namespace": {files: map[string]string{
+			"a/ns.yaml": manifestYAML("Namespace", "x/x", ""),
+			"b/ns.yaml": manifestYAML("Namespace", "x/x, labels: {a: b}", ""),
+		}},
+		"Helm and Kustomize": {files: map[string]string{
+			"Chart.yaml": "apiVersion: v2\nname: x\n", "sec/values.yaml": "kind: Deployment\n",
+			"sec/kustomization.yaml": "kind: Kustomization\nresources: [deny.yaml]\n",
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			c.files["allow.yaml"], c.files["sec/deny.yaml"] = allow, deny
+			for name, text := range c.files {
+				name = filepath.Join(dir, name)
+				testutil.NoError(t, os.MkdirAll(filepath.Dir(name), 0o750))
+				testutil.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+			}
+			for _, paths := range [][]string{{dir}, {filepath.Join(dir, "allow.yaml"), dir}} {
+				files, _, err := readManifests(Options{Paths: paths})
+				var got []string
+				if err == nil {
+					var mesh *manifests.Mesh
+					if mesh, err = manifests.Load(files); err == nil {
+						for _, p := range mesh.Policies {
+							got = append(got, p.Spec.GetAction().String())
+						}
+					}
+				}
+				if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+					t.Errorf("got error %v, want %q", err, c.err)
+				}
+				if c.err == "" && strings.Join(got, " ") != "ALLOW DENY" {
+					t.Errorf("got policies %q and error %v, want ALLOW and DENY", got, err)
+				}
+			}
+		})
+	}
+}
+
+func TestOnlyFaultySubdirectoriesAreIgnored(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{
+		"a.yaml": serviceObject("default/a"), "services/b.yaml": serviceObject("default/b"), "ci/job.yaml": "x: [",
+	})
+	if s.mesh.Load().Service("default", "b") == nil {
+		t.Error("the Service in the valid subdirectory is missing")
+	}
+}
+
+func TestGRPCRoute(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
+		"GRPCRoute", "default/r", `parentRefs: [{group: "", kind: Service, name: cart}], rules: [{
+  matches: [{method: {service: a.B, method: Get}}, {method: {service: a.C}}, {method: {method: List}}],
+  backendRefs: [{name: cart, port: 80}]}]`)})
+	for path, want := range map[string]int{"/a.B/Get": 200, "/a.B/Put": 404, "/a.C/Put": 200, "/a.D/List": 200} {
+		if status, body := sendRequest(t, s, "POST", path, nil); status != want {
+			t.Errorf("%s: got %d %s, want %d", path, status, body, want)
+		}
+	}
+}
+
+func TestVirtualServiceFaultsAndNames(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
+		"VirtualService", "default/v", `hosts: [helloworld], http: [
+  {match: [{uri: {exact: /grpc}}], fault: {abort: {grpcStatus: UNAVAILABLE, percentage: {value: 100}}},
+   route: [{destination: {host: helloworld}}]},
+  {name: rule, match: [{name: match, uri: {exact: /named}}], route: [{destination: {host: helloworld, subset: x}}]},
+  {route: [{destination: {host: helloworld, subset: x}}]}]`)})
+	seen := s.requestLog.watch()
+	for path, route := range map[string]string{"/named": "rule.match", "/unnamed": ""} {
+		status, _ := sendRequest(t, s, "GET", path, nil)
+		e := (<-seen).logEntry
+		if status != 503 || strings.Trim(e.Route, "-") != route ||
+			!strings.Contains(e.Failure+e.Hint, "VirtualService v.default") {
+			t.Errorf("%s: status %d, log entry %+v", path, status, e)
+		}
+	}
+	r := httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/grpc", http.NoBody)
+	r.Header.Set("Content-Type", "application/grpc")
+	r.Header.Set("X-Demo-To", "helloworld")
+	w := httptest.NewRecorder()
+	s.frontend.ServeHTTP(w, r)
+	if got := w.Header().Get("Grpc-Status"); got != "14" {
+		t.Errorf("got status %d and grpc-status %q, want 14", w.Code, got)
+	}
+}
+
+// TestCanceledRequestResetsTunnel verifies that the waypoint cancels a request
+// when its HTTP/1.1 client disconnects. After an orderly close, it would keep
+// waiting for the response for a second.
+func TestCanceledRequestResetsTunnel(t *testing.T) {
+	cancels, waited := make(chan context.CancelFunc, 1), make(chan time.Duration, 1)
+	backend := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		start := time.Now()
+		(<-cancels)()
+		<-r.Context().Done()
+		waited <- time.Since(start)
+	}))
+	t.Cleanup(backend.Close)
+	o := testOptions(&bytes.Buffer{})
+	o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
+	s, _ := startWithManifests(t, o, nil)
+	// A busy machine can delay a reset, but nothing can shorten the second.
+	for range 5 {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancels <- cancel
+		r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/", http.NoBody)
+		s.frontend.ServeHTTP(httptest.NewRecorder(), r)
+		if <-waited < time.Second {
+			return
+		}
+	}
+	t.Error("the backend's request was never canceled within a second")
+}

@@ -1,0 +1,250 @@
+package accesslog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	grpcv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/customtag"
+	"github.com/gowaypoint/gowaypoint/telemetry/delivery"
+	"github.com/gowaypoint/gowaypoint/telemetry/format"
+	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
+)
+
+// An alsSink sends entries to a gRPC access log service
+// (envoy.service.accesslog.v3).
+type alsSink struct {
+	queue  *entryQueue
+	config *grpcv3.HttpGrpcAccessLogConfig // for TCP, only common_config is set
+	tags   []customtag.Tag
+	isTCP  bool
+}
+
+func (a *alsSink) log(r *telemetry.Record) {
+	if a.isTCP {
+		e := newTCPEntry(r, a.config.GetCommonConfig())
+		a.addCustomTags(e.GetCommonProperties(), r)
+		a.queue.Put(e)
+		return
+	}
+	e := newHTTPEntry(r, a.config)
+	a.addCustomTags(e.GetCommonProperties(), r)
+	a.queue.Put(e)
+}
+
+// addCustomTags evaluates the custom_tags of common_config for r and adds them
+// to p.
+func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) {
+	for i := range a.tags {
+		if v, ok := a.tags[i].Value(r); ok {
+			if p.CustomTags == nil {
+				p.CustomTags = map[string]string{}
+			}
+			p.CustomTags[a.tags[i].Name] = cloneValidUTF8(v)
+		}
+	}
+}
+
+// compileALSSink compiles an http_grpc logger, or a tcp_grpc logger if tcp is
+// true.
+func (s *Services) compileALSSink(
+	config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any),
+) (logSink, error) {
+	common := config.GetCommonConfig()
+	tags, err := customtag.Compile(common.GetCustomTags(), o, report)
+	if err != nil {
+		return nil, fmt.Errorf("common_config.%w", err)
+	}
+	if common.GetGrpcStreamRetryPolicy() != nil {
+		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered " +
+			"entries expire")
+	}
+	to, err := httpservice.NewRemote(common.GetGrpcService(), s.clientOptions(o))
+	if err != nil {
+		return nil, fmt.Errorf("common_config.grpc_service: %w", err)
+	}
+	// Loggers with the same configuration share a stream. HTTP and TCP loggers
+	// never do, because a service may reject a stream that carries both kinds
+	// of entries.
+	var stream proto.Message = &grpcv3.HttpGrpcAccessLogConfig{CommonConfig: common}
+	if tcp {
+		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
+	}
+	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
+		out := &alsStream{remote: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
+		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout,
+			common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &alsSink{queue: queue, config: config, tags: tags, isTCP: tcp}, nil
+}
+
+// An alsStream manages the gRPC stream to one access log service. The protocol
+// has no acknowledgments, so entries that the service had not read when it died
+// are lost but counted as sent, as in Envoy.
+type alsStream struct {
+	remote  *httpservice.Remote
+	node    *corev3.Node
+	logName string
+	isTCP   bool // carries TCP instead of HTTP entries
+
+	conn   *httpservice.GRPC
+	stream alsv3.AccessLogService_StreamAccessLogsClient
+	cancel context.CancelFunc
+	// endStatus receives the gRPC status when the service closes the stream.
+	endStatus <-chan *status.Status
+}
+
+func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
+	m := &alsv3.StreamAccessLogsMessage{}
+	if err := o.discardIfClosed(); err != nil {
+		return err
+	}
+	if o.stream == nil {
+		if err := o.open(ctx); err != nil {
+			return &delivery.RetryableError{Err: err}
+		}
+		m.Identifier = &alsv3.StreamAccessLogsMessage_Identifier{Node: o.node, LogName: o.logName}
+	}
+	if o.isTCP {
+		list := &alsv3.StreamAccessLogsMessage_TCPAccessLogEntries{}
+		for _, e := range batch {
+			list.LogEntry = append(list.LogEntry, e.(*datav3.TCPAccessLogEntry))
+		}
+		m.LogEntries = &alsv3.StreamAccessLogsMessage_TcpLogs{TcpLogs: list}
+	} else {
+		list := &alsv3.StreamAccessLogsMessage_HTTPAccessLogEntries{}
+		for _, e := range batch {
+			list.LogEntry = append(list.LogEntry, e.(*datav3.HTTPAccessLogEntry))
+		}
+		m.LogEntries = &alsv3.StreamAccessLogsMessage_HttpLogs{HttpLogs: list}
+	}
+	stop := context.AfterFunc(ctx, o.cancel) // Send blocks if the service stops reading
+	err := o.stream.Send(m)
+	if !stop() {
+		o.abort()
+		o.conn.Renew()
+		return &delivery.RetryableError{Err: ctx.Err()}
+	}
+	// The batch was not sent because the stream had ended. The receiving
+	// goroutine is about to deliver the status.
+	if err != nil {
+		select {
+		case st := <-o.endStatus:
+			err = rejectionError(st)
+		case <-ctx.Done():
+			err = nil
+		}
+		o.abort()
+		if err != nil {
+			return err
+		}
+		return &delivery.RetryableError{Err: errStreamClosed}
+	}
+	return nil
+}
+
+var errStreamClosed = errors.New("log service closed the stream")
+
+// checkEnded discards the stream if the service has closed it since the last
+// batch, which Send would detect only one batch later. A service that rejects
+// the entries closes each stream immediately, and checkEnded then returns the
+// service's status as an error.
+func (o *alsStream) discardIfClosed() error {
+	if o.stream == nil {
+		return nil
+	}
+	select {
+	case st := <-o.endStatus:
+		o.abort()
+		return rejectionError(st)
+	default:
+		return nil
+	}
+}
+
+// rejectionError returns st as an error if it means that the log service
+// rejects the entries. It returns nil for any other status, such as that of a
+// service that is restarting or no longer wants to keep the stream open.
+func rejectionError(st *status.Status) error {
+	switch st.Code() {
+	case codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.NotFound:
+		return st.Err()
+	}
+	return nil
+}
+
+func (o *alsStream) open(ctx context.Context) error {
+	conn, err := o.remote.Conn()
+	if err != nil {
+		return err
+	}
+	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.remote.Headers))
+	stop := context.AfterFunc(ctx, cancel)
+	stream, err := alsv3.NewAccessLogServiceClient(conn).StreamAccessLogs(streamCtx, grpc.WaitForReady(true))
+	if !stop() {
+		cancel()
+		conn.Renew()
+		if err == nil { // the stream opened just as ctx ended
+			err = ctx.Err()
+		}
+		return err // explains why the connection failed
+	}
+	if err != nil {
+		cancel()
+		return err
+	}
+	o.conn, o.stream, o.cancel = conn, stream, cancel
+	ended := make(chan *status.Status, 1)
+	o.endStatus = ended
+	// The service sends no response until it closes the stream.
+	go func() {
+		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
+		cancel()
+	}()
+	return nil
+}
+
+func (o *alsStream) abort() {
+	o.cancel()
+	o.stream = nil
+}
+
+// closeStreamTimeout is how long the proxy waits for an access log service to
+// read the remaining entries when it closes the stream.
+const closeStreamTimeout = time.Second
+
+func (o *alsStream) close() {
+	if o.stream != nil {
+		// Entries already sent are still in flight. The service closes the
+		// stream after it has read them.
+		_ = o.stream.CloseSend()
+		select {
+		case <-o.endStatus:
+		case <-time.After(closeStreamTimeout):
+		}
+		o.abort()
+	}
+	o.remote.Close()
+}
+
+// requestMethodProto returns Envoy's enum value for an HTTP method, or
+// METHOD_UNSPECIFIED if the enum has no such method.
+func requestMethodProto(method string) corev3.RequestMethod {
+	return corev3.RequestMethod(corev3.RequestMethod_value[strings.ToUpper(method)])
+}

@@ -1,0 +1,69 @@
+package format
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// timeOperatorBuilder returns the builder for a time operator such as
+// %START_TIME(format)%. get selects the time, and local selects the local time
+// zone instead of UTC. The operator's argument is a format for
+// compileTimeFormat. The default format is 2006-01-02T15:04:05.000Z, with the
+// zone offset in place of Z for local time.
+func timeOperatorBuilder(
+	useLocalZone bool, getTime func(*record) (time.Time, bool),
+) func(formatToken, Options) (operator, error) {
+	return func(p formatToken, _ Options) (operator, error) {
+		layout := p.arg
+		if layout == "" && useLocalZone {
+			layout = "%Y-%m-%dT%H:%M:%E3S%z"
+		}
+		steps, err := compileTimeFormat(layout)
+		if err != nil {
+			return nil, err
+		}
+		var cache timestampCache
+		return func(dst []byte, r *record) ([]byte, valueKind) {
+			t, ok := getTime(r)
+			switch {
+			case !ok:
+				return dst, kindAbsent
+			case layout == "":
+				return cache.appendTime(dst, t), kindString
+			case useLocalZone:
+				t = t.Local()
+			default:
+				t = t.UTC()
+			}
+			for _, step := range steps {
+				dst = step(dst, t)
+			}
+			return dst, kindString
+		}, nil
+	}
+}
+
+func startTime(r *record) (time.Time, bool) { return r.Start, true }
+
+func emitTime(*record) (time.Time, bool) { return time.Now(), true }
+
+// A timestampCache formats times in the default format,
+// 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,
+// because a busy log has thousands of lines per second. It is safe for
+// concurrent use.
+type timestampCache struct{ last atomic.Pointer[cachedSecond] }
+
+type cachedSecond struct {
+	unix   int64
+	prefix string // up to and including the decimal point
+}
+
+func (c *timestampCache) appendTime(dst []byte, t time.Time) []byte {
+	s, now := c.last.Load(), t.Unix()
+	if s == nil || s.unix != now {
+		s = &cachedSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
+		c.last.Store(s)
+	}
+	ms := t.Nanosecond() / 1e6
+	return append(append(dst, s.prefix...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
+}

@@ -1,0 +1,92 @@
+package metrics
+
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+)
+
+// An expression is a CEL expression from the stats configuration. It computes
+// either a label value or the condition of a rule.
+type statsExpression struct {
+	source      string
+	isCondition bool
+	program     *cel.Program
+}
+
+// An expressionList holds the CEL expressions of one stats configuration. Each
+// is evaluated once per record, and the results become part of the series key.
+type expressionList []statsExpression
+
+// conditionTrue is the value that evaluate produces for a condition that is
+// true.
+const conditionTrue = "true"
+
+// maxLabelValueBytes limits the length of an expression's value, so that a
+// client cannot exhaust memory with label values of 60 KiB. Envoy has no such
+// limit. Names, hosts and paths that make useful labels are shorter.
+const maxLabelValueBytes = 256
+
+// add compiles source and appends it to the list, unless the list already
+// contains it, and returns its index. For a newly added expression, unavailable
+// lists the attributes in it that are never set.
+func (e *expressionList) add(source string, condition bool, env *cel.Env) (index int, unavailable []string, err error) {
+	for i, known := range *e {
+		if known.source == source && known.isCondition == condition {
+			return i, nil, nil
+		}
+	}
+	program, err := env.Compile(source)
+	if err != nil {
+		return 0, nil, err
+	}
+	*e = append(*e, statsExpression{source, condition, program})
+	return len(*e) - 1, program.Unavailable(), nil
+}
+
+func (e expressionList) sources() (out []string) {
+	for i := range e {
+		out = append(out, e[i].source)
+	}
+	return out
+}
+
+// evaluate evaluates all expressions for r and returns their values joined by
+// valueSeparator. A label expression that fails has the value "unknown", as in
+// Istio.
+func (e expressionList) evaluate(r *telemetry.Record) string {
+	var stack [256]byte
+	out := stack[:0]
+	for i := range e {
+		if i > 0 {
+			out = append(out, valueSeparator)
+		}
+		if e[i].isCondition {
+			if e[i].program.Bool(r) {
+				out = append(out, conditionTrue...)
+			}
+			continue
+		}
+		start := len(out)
+		var ok bool
+		if out, ok = e[i].program.Append(out, r); !ok {
+			out = append(out, unknownValue...)
+		}
+		out = out[:start+min(len(out)-start, maxLabelValueBytes)]
+		for j := start; j < len(out); j++ {
+			if out[j] == valueSeparator {
+				out[j] = '?'
+			}
+		}
+	}
+	return string(out)
+}
+
+// valueSeparator separates the values that evaluate returns. It is a byte that
+// cannot occur in a header or a path.
+const valueSeparator = 0
+
+func splitValues(values string) []string {
+	return strings.Split(values, string(rune(valueSeparator)))
+}

@@ -1,0 +1,40 @@
+package admin
+
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+)
+
+// maxWholeDecodeBytes is the size of the largest message that the config dump
+// decodes in one step. Decoding needs ten times the serialized size. The
+// listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
+// GiB.
+const maxWholeDecodeBytes = 1 << 20
+
+// hasMultipleFields reports whether the serialized message raw has more than
+// one field, and so can be split.
+func hasMultipleFields(raw []byte) bool {
+	_, _, n := protowire.ConsumeField(raw)
+	return n > 0 && n < len(raw)
+}
+
+// redactLarge is like [redactAny], but decodes only one field at a time.
+func redactLargeAny(a *anypb.Any, sensitive bool) *anypb.Any {
+	var clean []byte
+	from, at := 0, 0 // bytes from..at are unchanged and not yet copied
+	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
+		whole := f.Raw
+		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},
+			sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
+			clean = append(append(clean, a.GetValue()[from:at]...), one...)
+			from = at + len(whole)
+		}
+		at += len(whole)
+	})
+	if err != nil || from == 0 {
+		return a
+	}
+	return &anypb.Any{TypeUrl: a.GetTypeUrl(), Value: append(clean, a.GetValue()[from:]...)}
+}

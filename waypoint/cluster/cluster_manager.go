@@ -1,0 +1,223 @@
+package cluster
+
+import (
+	"context"
+	"crypto/tls"
+	"iter"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
+)
+
+// Options holds the dependencies and settings of a [Manager].
+type Options struct {
+	// WarmTimeout is how long after an EDS cluster is added its requests wait
+	// for the first endpoints. If it is zero, they fail immediately.
+	WarmTimeout time.Duration
+	// SocketBuffers limits the kernel buffers of connections that do not use
+	// HBONE. If it is nil, they are not limited.
+	SocketBuffers *sockbuf.Budget
+	// ClientTLS returns the tls.Config for an upstream TLS context and the
+	// server names of one connection. It is called for each connection, so that
+	// the current certificates and roots are used.
+	ClientTLS func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)
+	// Dialer opens TCP connections. If it is nil, a net.Dialer with keep-alive
+	// is used.
+	Dialer interface {
+		DialContext(ctx context.Context, network, address string) (net.Conn, error)
+	}
+	// Resolver resolves the names of DNS clusters. If it is nil, names are
+	// resolved as by net.DefaultResolver.
+	Resolver Resolver
+	// DialPolicy restricts the addresses that DNS names chosen by clients may
+	// connect to.
+	DialPolicy DialPolicy
+	Logger     *slog.Logger
+	// H2 holds the base options of all HTTP/2 connections. The settings of a
+	// hop or cluster take precedence.
+	H2 h2.Options
+}
+
+// A Manager holds the runtime state of all clusters. Its methods may be called
+// from any goroutine.
+type Manager struct {
+	opts       Options
+	tunnelPool *HTTP2Pool // HBONE connections, keyed by poolKeyForHops
+
+	mu                       sync.Mutex
+	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
+	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
+	clusters                 atomic.Pointer[map[string]*Cluster]
+	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastSweepInterval
+	ctx                      context.Context   // for background work; canceled by Close
+	cancel                   context.CancelFunc
+
+	directClusters  directClusters
+	livenessChecker livenessChecker
+	livenessLog     livenessLog
+}
+
+// NewManager returns a Manager with no clusters. Call Close to release its
+// connections and goroutines.
+func NewManager(o Options) *Manager {
+	if o.Dialer == nil {
+		// 15 s is Go's default and suits Linux. HTTP/2 PINGs detect the tunnels
+		// of a dead pod sooner.
+		o.Dialer = &net.Dialer{KeepAlive: 15 * time.Second}
+	}
+	if o.Resolver == nil {
+		o.Resolver = NewResolver(nil)
+	}
+	if o.Logger == nil {
+		o.Logger = slog.Default()
+	}
+	m := &Manager{opts: o, shortIdleTimeoutClusters: map[*Cluster]bool{}}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.livenessLog.manager = m
+	m.tunnelPool = newPool(m)
+	m.clusters.Store(&map[string]*Cluster{})
+	go m.idleConnSweepLoop()
+	return m
+}
+
+// Get returns the cluster with the given name, or nil if there is none.
+func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] }
+
+// All returns the current clusters by name. The caller must not modify the map.
+func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
+
+// TunnelConnCount returns the number of pooled HBONE connections to endpoints.
+func (m *Manager) TunnelConnCount() int { return m.tunnelPool.NumConns() }
+
+// Update applies the clusters of p. Existing clusters get their new
+// configuration and keep their state. Clusters that are missing from p stay
+// until [Manager.PruneRemovedClusters], because requests that started with the
+// previous configuration may still need them.
+func (m *Manager) Update(p *compiled.Config) { m.UpdateNamedClusters(p, maps.Keys(p.Clusters)) }
+
+// UpdateNamedClusters is like [Manager.Update], but applies only the named
+// clusters. The caller must know that no other cluster has changed since the
+// last update. The cost is proportional to the number of names.
+func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clusters := p.Clusters
+	m.configuredClusters = clusters
+	known := *m.clusters.Load()
+	shared := true // known is still visible to readers
+	for name := range names {
+		cfg := clusters[name]
+		if cfg == nil {
+			continue // removed; Prune handles it
+		}
+		c := known[name]
+		if c == nil {
+			if shared {
+				shared = false
+				bigger := make(map[string]*Cluster, max(len(clusters), len(known)))
+				maps.Copy(bigger, known)
+				known = bigger
+			}
+			c = m.newCluster(name)
+			known[name] = c
+		}
+		c.applyConfig(cfg)
+		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdleTimeout {
+			m.shortIdleTimeoutClusters[c] = true
+		} else {
+			delete(m.shortIdleTimeoutClusters, c)
+		}
+	}
+	if !shared {
+		m.clusters.Store(&known)
+	}
+}
+
+func (m *Manager) newCluster(name string) *Cluster {
+	c := &Cluster{Name: name, manager: m, hosts: map[string]*Host{}}
+	c.snapshot.Store(&clusterSnapshot{cfg: &compiled.Cluster{Name: name}})
+	return c
+}
+
+// PruneRemovedClusters removes the clusters that were missing from the last
+// update and closes their idle connections. In-flight requests finish. Call it
+// some time after the new configuration has replaced the previous one.
+func (m *Manager) PruneRemovedClusters() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := *m.clusters.Load()
+	if len(old) == len(m.configuredClusters) { // old is a superset, so they are equal
+		return
+	}
+	next := make(map[string]*Cluster, len(m.configuredClusters))
+	for name, c := range old {
+		if m.configuredClusters[name] != nil {
+			next[name] = c
+		}
+	}
+	m.clusters.Store(&next)
+	for name, c := range old {
+		if next[name] == nil {
+			delete(m.shortIdleTimeoutClusters, c)
+			c.close()
+		}
+	}
+}
+
+// Close closes all clusters and their connections, and stops the background
+// goroutines.
+func (m *Manager) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cancel()
+	for _, c := range *m.clusters.Load() {
+		c.close()
+	}
+	m.directClusters.close()
+	m.tunnelPool.close()
+}
+
+// Idle connections are checked every sweepInterval, or every fastSweepInterval
+// in clusters whose idle timeout is at most shortIdleTimeout. They may be
+// closed up to two intervals early, but not late, because a short timeout
+// usually means that the endpoints close idle connections soon.
+const (
+	sweepInterval     = 10 * time.Second
+	fastSweepInterval = time.Second
+	shortIdleTimeout  = 2 * time.Minute
+)
+
+func (m *Manager) idleConnSweepLoop() {
+	tick := time.Tick(fastSweepInterval)
+	for n := 1; ; n++ {
+		select {
+		case <-m.ctx.Done():
+			return
+		case now := <-tick:
+			m.mu.Lock()
+			shortIdleList := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
+			m.mu.Unlock()
+			for _, c := range shortIdleList {
+				c.sweepIdleConns(now, fastSweepInterval)
+			}
+			if n%int(sweepInterval/fastSweepInterval) != 0 {
+				continue
+			}
+			m.directClusters.sweep(now, sweepInterval)
+			for _, c := range m.All() {
+				if d := c.Config().IdleTimeout; d == 0 || d > shortIdleTimeout {
+					c.sweepIdleConns(now, sweepInterval)
+				}
+			}
+		}
+	}
+}

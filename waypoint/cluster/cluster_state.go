@@ -1,0 +1,230 @@
+package cluster
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A Cluster holds the runtime state of one upstream cluster.
+type Cluster struct {
+	Name string
+
+	manager                 *Manager
+	snapshot                atomic.Pointer[clusterSnapshot]
+	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
+	// recoveryTrialHost is an unresponsive host that receives the next request,
+	// to test whether it has recovered. See recoveryProbe.
+	recoveryTrialHost atomic.Pointer[Host]
+
+	mu    sync.Mutex
+	hosts map[string]*Host // hosts of the current snapshot, by key
+	// endpointUpdateCount is the number of times that the endpoint list has
+	// been set.
+	endpointUpdateCount uint64
+	dns                 *dnsRefresher // DNS clusters only
+	// ejectedHostCount is the number of ejected hosts. pendingEjections is the
+	// number of ejections that the priority levels do not reflect yet. Both,
+	// and outlierCheckPending, are written while holding mu.
+	ejectedHostCount int
+	pendingEjections atomic.Int32
+	// outlierCheckPending is true while a call to checkOutliers is scheduled.
+	// That is the case while hosts are ejected or their failures are counted
+	// per interval.
+	outlierCheckPending atomic.Bool
+	pendingRequests     pendingRequestQueue
+
+	activeDials atomic.Int64 // connection attempts in progress
+	// dialGraceTicks is the number of liveness ticks that a dial may take
+	// before its host is considered unreachable. Zero means the default of one
+	// second.
+	dialGraceTicks        atomic.Int32
+	livenessRequestTotals struct { // sums over all hosts
+		requestCounts
+		active int64
+		ticks  int
+	}
+
+	pickCounter atomic.Uint64 // the round robin position
+	Stats       Stats
+}
+
+// Stats holds the cluster's counters for the /clusters and /stats endpoints.
+// Fields whose names end in Active are gauges, and the others are totals.
+type Stats struct {
+	RequestsTotal         atomic.Uint64
+	RequestsActive        atomic.Int64
+	RetriesActive         atomic.Int64
+	RetriesTotal          atomic.Uint64
+	Timeouts              atomic.Uint64 // requests that hit their route timeout
+	PendingRequestsActive atomic.Int64  // requests waiting due to max_connections
+	ConnectionsTotal      atomic.Uint64
+	ConnectionsActive     atomic.Int64
+	ConnectFailures       atomic.Uint64
+	NoHealthyHostErrors   atomic.Uint64
+	// Overflows counts requests rejected by max_requests or
+	// max_pending_requests. SessionOverflows and RetryOverflows count TCP
+	// sessions and retries rejected by circuit breakers.
+	RequestOverflows, SessionOverflows, RetryOverflows atomic.Uint64
+	// Ejections counts ejections by outlier detection. EjectionsOverflow counts
+	// ejections that max_ejection_percent prevented.
+	Ejections         atomic.Uint64
+	EjectionsOverflow atomic.Uint64
+}
+
+// A clusterSnapshot is the configuration and the matching hosts that the load
+// balancer reads. It is replaced atomically as a whole.
+type clusterSnapshot struct {
+	cfg *compiled.Cluster
+	// hosts lists all hosts in configuration order. levels groups the usable
+	// hosts by priority.
+	hosts          []*Host
+	priorityLevels []priorityLevel
+	// originalDstHosts holds the hosts of an ORIGINAL_DST cluster, which are
+	// created on demand for each destination.
+	originalDstHosts *sync.Map
+	// dnsCache holds the hosts of a cluster whose endpoints are DNS names
+	// chosen by clients.
+	dnsCache *dnsCache
+	// warming is non-nil until the first endpoints of an EDS cluster arrive.
+	warming *warmingState
+}
+
+// Config returns the cluster's active configuration.
+func (c *Cluster) Config() *compiled.Cluster { return c.snapshot.Load().cfg }
+
+// Hosts returns the cluster's hosts in configuration order.
+func (c *Cluster) Hosts() []*Host { return c.snapshot.Load().hosts }
+
+func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
+	cur := c.snapshot.Load()
+	if cur.cfg == cfg {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	endpoints := cfg.Endpoints
+	if cfg.DNS != nil {
+		if c.dns == nil || !c.dns.hasConfig(cfg.DNS) {
+			c.dns.stop()
+			c.dns = startDNSRefresher(c, cfg.DNS)
+		}
+		endpoints = slices.Concat(c.dns.endpointsByName...)
+	} else {
+		c.dns.stop()
+		c.dns = nil
+	}
+	c.setEndpointsLocked(cfg, endpoints)
+}
+
+// setEndpointsLocked installs a new snapshot for cfg and endpoints. Existing
+// hosts keep their state, and removed hosts close their idle connections. The
+// caller must hold c.mu.
+func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compiled.Endpoint) {
+	cur := c.snapshot.Load()
+	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
+	v := &clusterSnapshot{
+		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warming: c.nextWarmingState(cur.warming, cfg),
+	}
+	c.ejectedHostCount = 0
+	c.endpointUpdateCount++
+	for _, ep := range endpoints {
+		h := c.hosts[ep.Key]
+		if h == nil {
+			h = &Host{cluster: c, Key: ep.Key, createdAt: time.Now()}
+			c.hosts[ep.Key] = h
+		}
+		if h.lastSeenInUpdate == c.endpointUpdateCount {
+			continue // ignore a duplicate address, as in Envoy
+		}
+		h.lastSeenInUpdate = c.endpointUpdateCount
+		if sanCheckAdded || h.Endpoint() != ep {
+			h.setEndpoint(ep, sanCheckAdded)
+		}
+		if h.Ejected() {
+			c.ejectedHostCount++
+		}
+		if cur.cfg.Headers != cfg.Headers {
+			h.closeIdleConns()
+		}
+		v.hosts = append(v.hosts, h)
+	}
+	if cfg.Outlier == nil { // it may just have been removed
+		for _, h := range v.hosts {
+			h.outlier.uneject()
+			h.outlier.ejectionMultiplier = 0
+		}
+		c.ejectedHostCount = 0
+	}
+	v.priorityLevels = c.buildLevelsLocked(v.hosts, cfg)
+	if cfg.OriginalDst != nil {
+		if cur.originalDstHosts != nil && cur.cfg.OriginalDst == cfg.OriginalDst {
+			v.originalDstHosts = cur.originalDstHosts
+		} else {
+			v.originalDstHosts = &sync.Map{}
+		}
+	}
+	if cfg.DynamicDNS != nil {
+		if v.dnsCache = cur.dnsCache; cur.dnsCache == nil || cur.cfg.DynamicDNS != cfg.DynamicDNS {
+			v.dnsCache = &dnsCache{cluster: c, cfg: cfg.DynamicDNS, entries: map[string]*dnsCacheEntry{}}
+		}
+	}
+	if len(c.hosts) > len(v.hosts) {
+		for key, h := range c.hosts {
+			if h.lastSeenInUpdate != c.endpointUpdateCount {
+				delete(c.hosts, key)
+				h.close()
+			}
+		}
+	}
+	prev := c.snapshot.Swap(v)
+	if prev.warming != nil && v.warming == nil {
+		close(prev.warming.done)
+	}
+	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
+		to := netip.AddrPort{} // any destination will do
+		tighter := cfg.OriginalDst != nil &&
+			isTLSTightened(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
+		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).retire(tighter); return true })
+	}
+	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
+		prev.dnsCache.close(cfg.DynamicDNS != nil &&
+			isTLSTightened(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
+	}
+}
+
+func (c *Cluster) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dns.stop()
+	c.dns = nil
+	c.setEndpointsLocked(&compiled.Cluster{Name: c.Name, Warm: true}, nil)
+	c.outlierCheckPending.Store(false)
+}
+
+// sweepIdleConns closes the connections that have been idle for too long, and
+// removes unused on-demand hosts. It is called once per interval.
+func (c *Cluster) sweepIdleConns(now time.Time, interval time.Duration) {
+	v := c.snapshot.Load()
+	for _, h := range v.hosts {
+		h.sweepIdleConns(now, interval)
+	}
+	if v.dnsCache != nil {
+		v.dnsCache.sweep(now, interval)
+	}
+	if v.originalDstHosts != nil {
+		v.originalDstHosts.Range(func(key, value any) bool {
+			h := value.(*Host)
+			h.sweepIdleConns(now, interval)
+			if h.isStale(now) {
+				v.originalDstHosts.Delete(key)
+				h.close()
+			}
+			return true
+		})
+	}
+}

@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// This file handles existing connections when the configuration changes.
+//
+// A connection that was dialed with outdated settings, for example in plaintext
+// or without verifying the server's name, carries no new request, whether it
+// was idle or busy at the time of the change. Its current requests may finish,
+// unless TLS to the endpoint has been enabled or tightened. See
+// [DialGeneration.AllowsLongLivedStreams].
+
+// A DialGeneration identifies the version of a host's dial settings with which
+// a connection was opened. The generation increases each time these settings
+// change.
+type DialGeneration struct {
+	host   *Host
+	number uint32
+}
+
+// DialGeneration returns the current generation of the host's dial settings.
+// Call it before dialing.
+func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dialGeneration.Load()} }
+
+// AllowsLongLivedStreams reports whether a long-lived stream, such as a
+// WebSocket or a TCP session, may continue on a connection dialed at generation
+// w. It returns false if TLS to the endpoint has since been enabled or
+// tightened.
+func (w DialGeneration) AllowsLongLivedStreams() bool {
+	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
+}
+
+// isCurrent reports whether the host's dial settings are unchanged since
+// generation w.
+func (w DialGeneration) isCurrent() bool { return w.number == w.host.dialGeneration.Load() }
+
+// setEndpoint applies a new endpoint configuration. If the dial settings
+// changed, it starts a new generation and closes idle connections.
+// sanCheckAdded indicates that the cluster has just started to verify the
+// server's name.
+func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	oldHops := h.endpoint.Swap(ep)
+	if oldHops == nil || !sanCheckAdded && poolKeyForHops(oldHops.Hops) == poolKeyForHops(ep.Hops) {
+		return
+	}
+	// Increment after storing the endpoint, so that a reader of the new
+	// generation also sees the new endpoint.
+	newHops := h.dialGeneration.Add(1)
+	if isTLSTightened(oldHops.Hops, ep.Hops, sanCheckAdded) {
+		h.minSafeGeneration.Store(newHops)
+	}
+	h.closeIdleConnsLocked()
+}
+
+// isTLSTightened reports whether the innermost connection layer of an endpoint
+// uses TLS that is new or different after an update, or that has started to
+// verify the server's name. The arguments old and now list the layers before
+// and after the update. It returns false if TLS was removed, because there is
+// then nothing to protect.
+func isTLSTightened(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
+	key := endpointTLSKey(newHops)
+	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
+}
+
+func endpointTLSKey(hops []compiled.Hop) string {
+	if n := len(hops); n > 0 && hops[n-1].TLS != nil {
+		return hops[n-1].TLS.Key
+	}
+	return ""
+}
+
+// retire closes a host that is being replaced by a new host with the same key.
+// The argument tightened indicates that TLS to the endpoint was enabled or made
+// stricter, in which case the host's long-lived streams may not continue.
+func (h *Host) retire(tightened bool) {
+	if tightened {
+		h.minSafeGeneration.Store(h.dialGeneration.Add(1))
+	}
+	h.close()
+}

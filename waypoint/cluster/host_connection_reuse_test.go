@@ -1,0 +1,449 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// TestConnectionsAreReused verifies that a connection is pooled for the next
+// request, and that each lease carries the details that telemetry needs.
+func TestConnectionsAreReused(t *testing.T) {
+	withPeerInfo := podEndpoint(1)
+	withPeerInfo.Hops[1].Connect.WantsPeerInfo = true
+	withBothHTTPVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{withPeerInfo}},
+		func(f *fakeNode, h *Host) {
+			if _, ok := h.TryAcquire(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
+				f.t.Error("a connection before the first request")
+			}
+			for i, fresh := range []bool{true, false, false} {
+				l := f.acquireLease(h, nil)
+				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
+					l.ConnTelemetry.LocalText != internalClientAddress ||
+					l.ConnTelemetry.TLS != nil || !l.DialGeneration().isCurrent() {
+					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
+				}
+				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
+					f.t.Errorf("request %d: the node has told %+v", i, info)
+				}
+				sendAndRelease(l, "/")
+				time.Sleep(time.Second)
+			}
+			f.checkConnectionStates(h, "open")
+			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
+				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConnCount() != 1 {
+				f.t.Errorf("connected at %v, %d times, over %d connections", h.LastConnected(),
+					h.Stats.ConnectTotal.Load(),
+					f.manager.TunnelConnCount())
+			}
+		})
+}
+
+// TestMostRecentIdleConnectionIsReused verifies that idle connections are
+// reused in LIFO order, so that surplus ones time out. A connection that the
+// endpoint has closed is skipped.
+func TestMostRecentIdleConnectionIsReused(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		for _, l := range []*StreamLease{f.acquireLease(h, nil), f.acquireLease(h, nil), f.acquireLease(h, nil)} {
+			sendAndRelease(l, "/")
+		}
+		f.checkRequestOnConn(h, nil, "3")
+		_ = f.tunnels[2].CloseWrite()
+		synctest.Wait()
+		f.checkRequestOnConn(h, nil, "2")
+		f.checkConnectionStates(h, "open", "open", "closed at 0s")
+		_ = f.tunnels[0].CloseWrite()
+		time.Sleep(15 * time.Second)
+		f.checkConnectionStates(h, "closed at 10s", "open", "closed at 0s")
+		f.checkRequestOnConn(h, nil, "2")
+	})
+}
+
+// TestUnfinishedRequestEndsItsConnection verifies that the response to an
+// abandoned request cannot be mistaken for the response to the next request.
+func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		l := f.acquireLease(h, nil)
+		if err := l.Stream.WriteHead(&message.Head{Method: "GET", Authority: "a", Path: "/"}, true); err != nil {
+			f.t.Error(err)
+		}
+		l.Release()
+		f.checkConnectionStates(h, "reset at 0s")
+	})
+}
+
+// TestIdleConnectionsAreClosed verifies that idle connections are closed early
+// rather than late, because endpoints also close idle connections.
+func TestIdleConnectionsAreClosed(t *testing.T) {
+	for _, c := range []struct {
+		idle time.Duration
+		want string
+	}{
+		{5 * time.Second, "5s"},
+		{35 * time.Second, "35s"},
+		{2 * time.Minute, "2m0s"},
+		{125 * time.Second, "2m0s"},
+		{0, "1h0m0s"},
+	} {
+		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeNode, h *Host) {
+			time.Sleep(time.Second / 2)
+			f.checkRequestOnConn(h, nil, "1")
+			time.Sleep(61 * time.Minute)
+			f.checkConnectionStates(h, "closed at "+c.want)
+		})
+	}
+	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeNode, h *Host) {
+		for range 4 { // each request restarts the idle timer
+			f.checkRequestOnConn(h, nil, "1")
+			time.Sleep(3100 * time.Millisecond)
+		}
+		time.Sleep(time.Minute)
+		f.checkRequestOnConn(h, nil, "2")
+	})
+}
+
+// TestOnlyShortIdleTimeoutsUseFastSweep verifies that a cluster is no longer
+// swept every second once its idle timeout becomes long or it is removed.
+func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeNode, _ *Host) {
+		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
+			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
+			if want := idle == shortIdleTimeout || idle == 1; f.manager.shortIdleTimeoutClusters[f.cluster] != want ||
+				len(f.manager.shortIdleTimeoutClusters) > 0 != want {
+				f.t.Errorf("idle timeout %v: looked at each second: %v", idle, !want)
+			}
+		}
+		f.manager.Update(&compiled.Config{})
+		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdleTimeoutClusters) > 0 {
+			f.t.Error("a cluster that has gone is looked at")
+		}
+	})
+}
+
+// A grownWindowConn simulates a tunnel whose receive window has grown for a
+// large body.
+type grownWindowConn struct{ message.Conn }
+
+func (grownWindowConn) Grown() int64 { return 1 }
+
+// TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel with a
+// grown window is closed early, so that other streams can use that budget.
+func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		large, usual := f.acquireLease(h, nil), f.acquireLease(h, nil)
+		large.http1Conn.conn = grownWindowConn{large.http1Conn.conn}
+		sendAndRelease(large, "/")
+		sendAndRelease(usual, "/")
+		time.Sleep(time.Minute)
+		f.checkConnectionStates(h, "closed at 20s", "open")
+	})
+}
+
+func TestMaxConnectionDuration(t *testing.T) {
+	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second}, func(f *fakeNode, h *Host) {
+		f.checkRequestOnConn(h, nil, "1")
+		time.Sleep(4 * time.Second)
+		f.checkRequestOnConn(h, nil, "1")
+		l := f.acquireLease(h, nil)
+		if l.http1Conn != nil { // HTTP/1.1 checks the age on Release
+			time.Sleep(time.Second)
+		}
+		sendAndRelease(l, "/")
+		time.Sleep(2 * time.Second)
+		f.checkRequestOnConn(h, nil, "2")
+	})
+}
+
+// TestDialSettingsChangeReplacesConnections verifies that a push that changes
+// the dial settings applies to the next request, whether the old connection was
+// idle or busy. Other changes keep the connections.
+func TestDialSettingsChangeReplacesConnections(t *testing.T) {
+	otherHops := podEndpoint(1)
+	otherHops.Hops[1].Connect.Authority = "10.0.0.1:81"
+	heavier := podEndpoint(1)
+	heavier.Weight = 2
+	for name, c := range map[string]struct {
+		change func(*compiled.Cluster)
+		kept   bool
+	}{
+		"another weight":    {func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{heavier} }, true},
+		"another endpoint":  {func(c *compiled.Cluster) { c.Endpoints = append(c.Endpoints, podEndpoint(2)) }, true},
+		"another way":       {func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{otherHops} }, false},
+		"names are checked": {func(c *compiled.Cluster) { c.AutoSANValidation = true }, false},
+		"other heads":       {func(c *compiled.Cluster) { c.Headers.MaxCount = 50 }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+				busy := f.acquireLease(h, nil)
+				f.checkRequestOnConn(h, nil, "2")
+				f.pushConfig(c.change)
+				if got := sendAndRelease(busy, "/"); got != "1" || !busy.DialGeneration().AllowsLongLivedStreams() {
+					f.t.Errorf("the request that was under way: %s", got)
+				}
+				if c.kept {
+					f.checkConnectionStates(h, "open", "open")
+					return
+				}
+				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
+				f.checkRequestOnConn(h, nil, "3")
+				f.pushConfig(func(*compiled.Cluster) {})
+				f.checkRequestOnConn(h, nil, "3")
+			})
+			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
+				f.checkRequestOnConn(h, nil, "1")
+				f.pushConfig(c.change)
+				f.checkRequestOnConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
+				time.Sleep(time.Minute)
+				if n := h.Stats.ConnectActive.Load(); n != 1 {
+					f.t.Errorf("%d connections of HTTP/2", n)
+				}
+			})
+		})
+	}
+}
+
+// TestDialSettingsChangeDuringDial verifies that a connection whose settings
+// changed while it was being dialed carries no request.
+func TestDialSettingsChangeDuringDial(t *testing.T) {
+	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		f.setTunnelBehavior(500*time.Millisecond, false)
+		time.AfterFunc(100*time.Millisecond, func() {
+			f.pushConfig(func(c *compiled.Cluster) {
+				c.Endpoints = []*compiled.Endpoint{podEndpoint(1)}
+				c.Endpoints[0].Hops[1].Connect.Authority = "new:80"
+			})
+		})
+		f.checkRequestOnConn(h, nil, "2")
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if to := f.tunnels[1].request.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
+			f.t.Errorf("to %s, with %d connections", to, h.Stats.ConnectActive.Load())
+		}
+	})
+}
+
+// TestAllowsLongLivedAfterTLSChange verifies that long-lived streams may
+// continue unless TLS to their endpoint was enabled or tightened.
+func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
+	hops := func(key string) []compiled.Hop {
+		if key == "" {
+			return []compiled.Hop{{Dial: "10.0.0.1:80"}}
+		}
+		return []compiled.Hop{{Dial: "10.0.0.1:80"}, {TLS: &compiled.ClientTLS{Key: key}}}
+	}
+	kinds := map[string]func(c *compiled.Cluster, key string){
+		"listed": func(c *compiled.Cluster, key string) {
+			c.Endpoints = []*compiled.Endpoint{{Key: "e", Hops: hops(key)}}
+		},
+		"by address": func(c *compiled.Cluster, key string) {
+			c.OriginalDst = &compiled.OriginalDst{Hops: func(netip.AddrPort) []compiled.Hop { return hops(key) }}
+		},
+		"by name": func(c *compiled.Cluster, key string) {
+			c.DynamicDNS = &compiled.DynamicDNS{
+				Hops: hops(key)[1:], DefaultPort: 80, MaxNames: 1, MaxPendingRequests: 1, Refresh: time.Hour,
+			}
+		},
+	}
+	for _, c := range []struct {
+		before, after string // keys of the TLS context
+		checks, holds bool
+	}{
+		{"", "", false, true}, {"", "", true, true}, {"", "a", false, false}, {"a", "", false, true},
+		{"a", "a", false, true}, {"a", "a", true, false}, {"a", "b", false, false},
+	} {
+		for kind, set := range kinds {
+			var cfg compiled.Cluster
+			set(&cfg, c.before)
+			withFakeNode(t, cfg, func(f *fakeNode, _ *Host) {
+				pick := func() *Host {
+					h, err := f.cluster.Pick(&PickContext{
+						DynamicHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
+					})
+					if err != nil {
+						f.t.Fatal(err)
+					}
+					return h
+				}
+				old := pick()
+				gen := old.DialGeneration()
+				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
+					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
+				}
+				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
+				now := pick()
+				if gen.AllowsLongLivedStreams() != c.holds || !now.DialGeneration().AllowsLongLivedStreams() ||
+					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
+					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
+						gen.AllowsLongLivedStreams(), old.closed)
+				}
+			})
+		}
+	}
+	if !(DialGeneration{}).AllowsLongLivedStreams() {
+		t.Error("what has no connection yet has to end")
+	}
+}
+
+// TestRemovedEndpointClosesConnections verifies that an endpoint that is
+// removed, alone or with its cluster, keeps no connections after its in-flight
+// requests finish.
+func TestRemovedEndpointClosesConnections(t *testing.T) {
+	for name, remove := range map[string]func(*fakeNode){
+		"alone": func(f *fakeNode) {
+			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{podEndpoint(2)} })
+		},
+		"pruned": func(f *fakeNode) {
+			f.manager.Update(&compiled.Config{
+				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
+			})
+			if f.manager.PruneRemovedClusters(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
+				f.t.Errorf("clusters %v", f.manager.All())
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+				busy := f.acquireLease(h, nil)
+				f.checkRequestOnConn(h, nil, "2")
+				remove(f)
+				f.checkConnectionStates(h, "open", "closed at 0s")
+				sendAndRelease(busy, "/")
+				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
+				if f.cluster.hosts[h.Key] != nil {
+					f.t.Error("it is remembered")
+				}
+			})
+		})
+	}
+	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
+		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
+		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil ||
+			f.manager.TunnelConnCount() != 0 {
+			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
+		}
+	})
+}
+
+// TestUnusedOriginalDstHostsExpire verifies that an ORIGINAL_DST host is
+// removed once it has no requests or connections and has been unused for a
+// minute.
+func TestUnusedOriginalDstHostsExpire(t *testing.T) {
+	to := &compiled.OriginalDst{
+		Hops:        func(netip.AddrPort) []compiled.Hop { return podEndpoint(1).Hops },
+		DisplayName: func(a netip.AddrPort) string { return "via/" + a.String() },
+	}
+	for _, c := range []struct {
+		name  string
+		do    func(*fakeNode, *Host)
+		stays time.Duration
+	}{
+		{"a session", func(f *fakeNode, h *Host) { _, _ = h.Connect(context.Background(), nil) }, 70 * time.Second},
+		{
+			"a connection that has ended", func(f *fakeNode, h *Host) { f.acquireLease(h, nil).Release() },
+			70 * time.Second,
+		},
+		{
+			"an idle connection", func(f *fakeNode, h *Host) { sendAndRelease(f.acquireLease(h, nil), "/") },
+			5 * time.Minute,
+		},
+		{
+			"a request", func(_ *fakeNode, h *Host) { h.BeginRequest(); time.AfterFunc(175*time.Second, h.EndRequest) },
+			3 * time.Minute,
+		},
+	} {
+		withFakeNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute}, func(f *fakeNode, _ *Host) {
+			pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
+			h, _ := f.cluster.Pick(pick)
+			if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
+				e.Address != pick.OriginalDst || e.Weight != 1 {
+				f.t.Errorf("%+v", e)
+			}
+			c.do(f, h)
+			time.Sleep(c.stays - time.Second)
+			if again, _ := f.cluster.Pick(pick); again != h {
+				f.t.Errorf("%s: forgotten before %v", c.name, c.stays)
+			}
+			time.Sleep(2 * time.Second)
+			synctest.Wait()
+			if again, _ := f.cluster.Pick(pick); again == h || !h.closed {
+				f.t.Errorf("%s: remembered after %v", c.name, c.stays)
+			}
+		})
+	}
+}
+
+// TestOldestBoundConnectionIsEvicted verifies that the oldest idle connection
+// with a Binding is closed when maxIdleBoundConns or max_connections is
+// reached.
+func TestOldestBoundConnectionIsEvicted(t *testing.T) {
+	name := func(i int) *ConnBinding { return &ConnBinding{ServerName: fmt.Sprint(i)} }
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		for i := 1; i <= maxIdleRestrictedConns+1; i++ {
+			f.checkRequestOnConn(h, name(i), fmt.Sprint(i))
+		}
+		f.checkConnectionStates(h,
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleRestrictedConns)...)...)
+		f.checkRequestOnConn(h, name(2), "2")
+	})
+	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
+		func(f *fakeNode, h *Host) {
+			f.checkRequestOnConn(h, name(1), "1")
+			busy := f.acquireLease(h, name(2))
+			f.checkConnectionStates(h, "closed at 0s", "open")
+			if _, err := h.Acquire(context.Background(), message.HTTP11,
+				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
+				f.t.Errorf("when the only one is busy: %v", err)
+			}
+			busy.Release()
+		})
+	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
+		for i := 1; i < maxIdleRestrictedConns; i++ {
+			go sendAndRelease(f.acquireLease(h, name(i)), "/slow")
+			synctest.Wait()
+		}
+		f.checkRequestOnConn(h, name(100), "100")
+		f.checkRequestOnConn(h, name(100), "100")
+		f.checkRequestOnConn(h, name(101), "101") // evicts the only idle connection
+		time.Sleep(30 * time.Second)
+		synctest.Wait()
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleRestrictedConns || f.tunnels[99].closeDescription == "" {
+			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
+		}
+	})
+}
+
+func TestResponseHeaderLimits(t *testing.T) {
+	for _, heads := range []compiled.UpstreamHeaderOptions{{MaxCount: 1}, {MaxBytes: 1024}} {
+		withBothHTTPVersions(t, compiled.Cluster{Headers: heads}, func(f *fakeNode, h *Host) {
+			if got := sendAndRelease(f.acquireLease(h, nil), "/long"); !strings.Contains(got, "head") {
+				f.t.Errorf("%+v: %s", heads, got)
+			}
+		})
+	}
+}
+
+func TestUpstreamHTTPVersion(t *testing.T) {
+	one, two := message.HTTP11, message.HTTP2
+	for protocol, want := range map[compiled.Protocol][2]message.Version{
+		compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two},
+	} {
+		withFakeNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeNode, h *Host) {
+			for i, client := range []message.Version{one, two} {
+				l, err := h.Acquire(context.Background(), client, nil)
+				if err != nil || l.Stream.Version() != want[i] || l.PeerInfo() != nil {
+					f.t.Fatalf("protocol %d for a client of %v: %+v, %v", protocol, client, l, err)
+				}
+				sendAndRelease(&l, "/")
+			}
+		})
+	}
+}

@@ -1,0 +1,355 @@
+package cluster
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// An Outcome is the result of a request, or of connecting a TCP session, as
+// seen by outlier detection.
+type Outcome uint8
+
+// The first three outcomes are responses from the endpoint. The others are
+// local-origin outcomes, which the proxy observed on the connection.
+const (
+	// Succeeded is a response with a status below 500.
+	Succeeded Outcome = iota
+	// ServerError is a response with a status of 500 or above that is not a
+	// GatewayError.
+	ServerError
+	// GatewayError is a response with the status 502, 503 or 504.
+	GatewayError
+	// Connected means that a connection for an HTTP request was established and
+	// the response is pending.
+	Connected
+	// SessionConnected means that a connection for a TCP session was
+	// established. No further outcome follows.
+	SessionConnected
+	// ConnectFailed means that no connection was established, or that it was
+	// reset before the response.
+	ConnectFailed
+	// TimedOut means that no response arrived in time.
+	TimedOut
+)
+
+// OutcomeForStatus returns the outcome of a response with the given HTTP
+// status.
+func OutcomeForStatus(status int) Outcome {
+	switch {
+	case status == 502, status == 503, status == 504:
+		return GatewayError
+	case status >= 500:
+		return ServerError
+	}
+	return Succeeded
+}
+
+// ReportResponse reports a response with the given status to the liveness check
+// and to outlier detection. If the configuration lists error statuses, only
+// those count as errors.
+func (h *Host) ReportResponse(status int) {
+	h.MarkAlive()
+	cfg := h.cluster.Config().Outlier
+	switch {
+	case cfg == nil:
+	case cfg.ErrorStatuses == nil:
+		h.ReportOutcome(OutcomeForStatus(status))
+	case slices.Contains(cfg.ErrorStatuses, status):
+		h.ReportOutcome(ServerError)
+	default:
+		h.ReportOutcome(Succeeded)
+	}
+}
+
+// outlierState holds a host's outlier detection state. It lasts as long as the
+// host and survives pushes.
+type outlierState struct {
+	// Consecutive failures by kind.
+	consecutiveServerErrors, consecutiveGatewayErrors, consecutiveLocalFailures atomic.Uint32
+	ejected                                                                     atomic.Bool
+	// Per interval, for the failure percentage.
+	responseCounts, connectAttempts outcomeCounts
+
+	// The remaining fields are guarded by Cluster.mu.
+	ejectionMultiplier int // multiplies the base ejection time
+	ejectedUntil       time.Time
+}
+
+// ReportOutcome reports the outcome of a request to outlier detection. It is
+// cheap for successful requests and may be called from any goroutine.
+//
+// The rules match Envoy's:
+//   - Consecutive failures of one kind eject the host, with the enforcement
+//     probability configured for that kind.
+//   - An ejection lasts base_ejection_time multiplied by the number of
+//     ejections so far, up to max_ejection_time. Each interval without an
+//     ejection reduces that number by one.
+//   - Without split_external_local_origin_errors, a connection failure counts
+//     as a 503 and a timeout as a 504.
+//   - At most max_ejection_percent of the cluster's hosts are ejected at the
+//     same time.
+//   - If a failure percentage is configured, failures are also counted per
+//     interval, whether or not they are consecutive.
+//
+// ORIGINAL_DST clusters never eject hosts, because a request for one address
+// cannot be sent to another.
+func (h *Host) ReportOutcome(o Outcome) {
+	cfg := h.cluster.Config().Outlier
+	if cfg == nil {
+		return
+	}
+	if !cfg.SplitLocalOrigin {
+		switch o {
+		case Connected:
+			return // the response will be reported later
+		case SessionConnected:
+			o = Succeeded
+		case ConnectFailed, TimedOut:
+			o = GatewayError
+		}
+	}
+	s := &h.outlier
+	if cfg.FailurePercentage != nil {
+		h.countOutcome(o)
+	}
+	switch o {
+	case Succeeded:
+		resetCounter(&s.consecutiveServerErrors)
+		resetCounter(&s.consecutiveGatewayErrors)
+	case ServerError:
+		resetCounter(&s.consecutiveGatewayErrors)
+		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+	case GatewayError:
+		h.recordFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure, cfg.EnforceGatewayFailure)
+		h.recordFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+	case Connected, SessionConnected:
+		resetCounter(&s.consecutiveLocalFailures)
+	case ConnectFailed, TimedOut:
+		h.recordFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure, cfg.EnforceLocalOrigin)
+	}
+}
+
+// resetCounter sets n to zero. It skips the write if n is already zero, because
+// every request to a host calls it.
+func resetCounter(n *atomic.Uint32) {
+	if n.Load() != 0 {
+		n.Store(0)
+	}
+}
+
+// recordFailure increments the consecutive failure counter n. When n reaches
+// limit, it ejects the host with the probability enforcePercent. A limit of 0
+// disables the check.
+func (h *Host) recordFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
+	if limit == 0 || n.Add(1) != limit {
+		return
+	}
+	n.Store(0)
+	if rand.Uint32N(100) < enforcePercent {
+		h.cluster.eject(h)
+	}
+}
+
+// Ejected reports whether outlier detection has ejected the host.
+func (h *Host) Ejected() bool { return h.outlier.ejected.Load() }
+
+func (c *Cluster) eject(h *Host) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	v := c.snapshot.Load()
+	if c.containsHostLocked(v, h) && c.ejectLocked(v, h, len(c.outlierHostsLocked(v))) {
+		c.onEjectedLocked(v)
+		c.scheduleOutlierCheckLocked(v.cfg.Outlier)
+	}
+}
+
+// containsHostLocked reports whether h still belongs to the cluster.
+func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
+	if v.dnsCache != nil {
+		return v.dnsCache.containsHost(h)
+	}
+	return c.hosts[h.Key] == h
+}
+
+// outlierHostsLocked returns the hosts that outlier detection applies to. The
+// names of a DYNAMIC_DNS cluster are added and removed without a new snapshot,
+// so for such a cluster it also recounts the ejected hosts.
+func (c *Cluster) outlierHostsLocked(v *clusterSnapshot) []*Host {
+	if v.dnsCache == nil {
+		return v.hosts
+	}
+	hosts := v.dnsCache.hosts()
+	c.ejectedHostCount = 0
+	for _, h := range hosts {
+		if h.Ejected() {
+			c.ejectedHostCount++
+		}
+	}
+	return hosts
+}
+
+// ejectLocked ejects h unless that would exceed max_ejection_percent of the
+// given number of members, and reports whether it did. The caller must update
+// the priority levels.
+func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, hostCount int) bool {
+	cfg := v.cfg.Outlier
+	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {
+		return false
+	}
+	if (c.ejectedHostCount+1)*100 > int(min(cfg.MaxEjectionPercent, 100))*hostCount {
+		c.Stats.EjectionsOverflow.Add(1)
+		return false
+	}
+	s := &h.outlier
+	longest := max(cfg.MaxEjectionTime, cfg.BaseEjectionTime)
+	if cfg.BaseEjectionTime*time.Duration(s.ejectionMultiplier) < longest {
+		s.ejectionMultiplier++
+	}
+	s.ejectedUntil = time.Now().Add(min(cfg.BaseEjectionTime*time.Duration(s.ejectionMultiplier), longest))
+	s.ejected.Store(true)
+	c.ejectedHostCount++
+	c.Stats.Ejections.Add(1)
+	return true
+}
+
+// scheduleOutlierCheckLocked schedules checkOutliers unless it is already
+// scheduled. The caller must hold c.mu.
+func (c *Cluster) scheduleOutlierCheckLocked(cfg *compiled.OutlierDetection) {
+	if !c.outlierCheckPending.Swap(true) {
+		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
+	}
+}
+
+// outlierInterval returns the time between outlier checks. Package config has
+// already filled in Envoy's default of 10 s.
+func outlierInterval(cfg *compiled.OutlierDetection) time.Duration {
+	return max(cfg.Interval, time.Millisecond)
+}
+
+// uneject returns the host to service and clears its consecutive failure
+// counters.
+func (s *outlierState) uneject() {
+	s.ejected.Store(false)
+	resetCounter(&s.consecutiveServerErrors)
+	resetCounter(&s.consecutiveGatewayErrors)
+	resetCounter(&s.consecutiveLocalFailures)
+}
+
+// checkOutliers returns hosts to service whose ejection has expired, and ejects
+// hosts whose failure percentage is too high. It runs once per interval for as
+// long as any host is ejected, was ejected recently, or had requests that count
+// toward the failure percentage.
+func (c *Cluster) checkOutliers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	v := c.snapshot.Load()
+	cfg := v.cfg.Outlier
+	if cfg == nil { // detection was removed, or c is closed
+		c.outlierCheckPending.Store(false)
+		return
+	}
+	now, changed, reschedule := time.Now(), false, false
+	hosts := c.outlierHostsLocked(v)
+	for _, h := range hosts {
+		switch s := &h.outlier; {
+		case h.Ejected() && !now.Before(s.ejectedUntil):
+			s.uneject()
+			c.ejectedHostCount--
+			changed = true
+		case !h.Ejected() && s.ejectionMultiplier > 0:
+			s.ejectionMultiplier--
+		}
+	}
+	if cfg.FailurePercentage != nil {
+		reschedule = c.ejectByFailurePercentage(v, hosts, &changed)
+	}
+	for _, h := range hosts {
+		reschedule = reschedule || h.Ejected() || h.outlier.ejectionMultiplier > 0
+	}
+	if changed {
+		c.rebuildLevelsLocked()
+	}
+	if c.outlierCheckPending.Store(reschedule); reschedule {
+		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
+	}
+}
+
+// outcomeCounts counts a host's outcomes during one outlier detection interval.
+type outcomeCounts struct{ total, failed atomic.Uint32 }
+
+func (t *outcomeCounts) add(failed bool) {
+	t.total.Add(1)
+	if failed {
+		t.failed.Add(1)
+	}
+}
+
+// countOutcome records o for failure percentage ejection. With
+// split_external_local_origin_errors, connection attempts are counted
+// separately from responses.
+func (h *Host) countOutcome(o Outcome) {
+	if h.cluster.snapshot.Load().originalDstHosts != nil {
+		return // ORIGINAL_DST hosts are never ejected
+	}
+	s := &h.outlier
+	switch o {
+	case Succeeded:
+		s.responseCounts.add(false)
+	case ServerError, GatewayError:
+		s.responseCounts.add(true)
+	case Connected, SessionConnected:
+		s.connectAttempts.add(false)
+	case ConnectFailed, TimedOut:
+		s.connectAttempts.add(true)
+	}
+	if c := h.cluster; !c.outlierCheckPending.Load() {
+		c.mu.Lock()
+		if cfg := c.Config().Outlier; cfg != nil && c.containsHostLocked(c.snapshot.Load(), h) {
+			c.scheduleOutlierCheckLocked(cfg)
+		}
+		c.mu.Unlock()
+	}
+}
+
+// ejectByFailurePercentage ejects the hosts whose failure percentage in the
+// past interval reached the threshold, and sets *changed if it ejected any. It
+// reports whether the interval had any requests.
+func (c *Cluster) ejectByFailurePercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
+	cfg := v.cfg.Outlier.FailurePercentage
+	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responseCounts },
+		func(o *outlierState) *outcomeCounts { return &o.connectAttempts }
+	for _, kind := range []struct {
+		of             func(*outlierState) *outcomeCounts
+		enforcePercent uint32
+	}{{responses, cfg.Enforce}, {attempts, cfg.EnforceLocal}} {
+		eligibleHosts := uint32(0)
+		var failing []*Host
+		for _, h := range hosts {
+			t := kind.of(&h.outlier)
+			n, failed := t.total.Swap(0), t.failed.Swap(0) // start the next interval
+			busy = busy || n > 0
+			if n == 0 || n < cfg.MinRequests {
+				continue
+			}
+			if !h.Ejected() {
+				eligibleHosts++
+			}
+			if uint64(failed)*100 >= uint64(cfg.Threshold)*uint64(n) {
+				failing = append(failing, h)
+			}
+		}
+		if eligibleHosts == 0 || eligibleHosts < cfg.MinHosts {
+			continue
+		}
+		for _, h := range failing {
+			if rand.Uint32N(100) < kind.enforcePercent && c.ejectLocked(v, h, len(hosts)) {
+				*changed = true
+			}
+		}
+	}
+	return busy
+}

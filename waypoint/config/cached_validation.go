@@ -1,0 +1,308 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/maphash"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// A Checker validates serialized xDS resources and reports the errors for which
+// Envoy would reject them. It caches the parts that it has found valid. With
+// 10,000 Services, one listener has 10,000 chains that differ mainly in their
+// routes, and a push usually changes only one.
+//
+// Parts are cached by a hash of their bytes (maphash with a per-process seed),
+// and a part with a cached hash is not validated again. This is safe because
+// only the trusted control plane sends parts, and at most 2^18 of 2^64 hashes
+// are cached. The compiler, by contrast, compares bytes before it reuses a
+// part.
+//
+// A Checker is not safe for concurrent use.
+type Checker struct {
+	seed maphash.Seed
+	// recentValidHashes and olderValidHashes are the two generations of the
+	// cache of valid parts.
+	recentValidHashes, olderValidHashes map[uint64]struct{}
+	hasAnyOrRegexByType                 map[protoreflect.FullName]bool
+	fieldSplitter
+}
+
+// NewChecker returns a Checker with an empty cache.
+func NewChecker() *Checker {
+	return &Checker{
+		seed: maphash.MakeSeed(), recentValidHashes: map[uint64]struct{}{},
+		hasAnyOrRegexByType: map[protoreflect.FullName]bool{},
+	}
+}
+
+// maxValidHashes is the capacity of each of the two cache generations. A mesh
+// of 10,000 Services has 30,000 parts.
+const maxValidHashes = 1 << 17
+
+func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
+	var h maphash.Hash
+	h.SetSeed(c.seed)
+	_ = h.WriteByte(kind) // never fails
+	for _, p := range parts {
+		_, _ = h.Write(p) // never fails
+	}
+	return h.Sum64()
+}
+
+func (c *Checker) isKnownValid(h uint64) bool {
+	if _, ok := c.recentValidHashes[h]; ok {
+		return true
+	}
+	if _, ok := c.olderValidHashes[h]; !ok {
+		return false
+	}
+	c.markValid(h)
+	return true
+}
+
+func (c *Checker) markValid(h uint64) {
+	if len(c.recentValidHashes) >= maxValidHashes {
+		c.recentValidHashes, c.olderValidHashes = map[uint64]struct{}{}, c.recentValidHashes
+	}
+	c.recentValidHashes[h] = struct{}{}
+}
+
+// checkUnlessCached calls the function check unless the piece of configuration
+// with hash h is known to be valid. If that function adds no error to v, h is
+// cached as valid.
+func (c *Checker) checkUnlessCached(v *validator, h uint64, check func()) {
+	if c.isKnownValid(h) {
+		return
+	}
+	before := len(v.errs)
+	if check(); len(v.errs) == before && before < maxValidationErrors {
+		c.markValid(h)
+	}
+}
+
+// The kinds of cached parts. The kind is included in a part's hash.
+const (
+	hashKindChain byte = iota
+	hashKindIPRange
+	hashKindHCM
+	hashKindCluster
+	hashKindExtension
+	hashKindEndpoint
+)
+
+var errUnsupportedType = errors.New("unsupported resource type")
+
+// chainErrors returns the errors that a Checker found in individual filter
+// chains of the listener r.
+func chainErrors(r Resource) (problems []*ValidationError) {
+	if r.splitListener != nil {
+		for i := range r.splitListener.chains {
+			own, _ := errors.AsType[validationErrors](r.splitListener.chains[i].validationErr)
+			problems = append(problems, own...)
+		}
+	}
+	return problems
+}
+
+// Accept validates the resource r, which replaces the previously accepted
+// version old. old is the zero Resource if there is none. Accept returns either
+// the resource to pass to the compiler or the validation errors.
+//
+// A listener is accepted even if some of its filter chains are invalid. The
+// compiler makes only those chains fail closed, so that the other chains become
+// active.
+func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
+	if r.RawFields != nil && typeURL != TypeListener { // normally only listeners are large
+		r = Resource{Raw: bytes.Join(r.RawFields, nil)}
+	}
+	v := &validator{hasAnyOrRegexByType: c.hasAnyOrRegexByType}
+	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
+	var err error
+	switch typeURL {
+	case TypeListener:
+		r.splitListener, err = c.checkListener(v, name, r, old)
+	case TypeCluster:
+		err = c.checkCluster(v, name, r.Raw)
+	case TypeEndpoint:
+		r.splitAssignment, err = c.checkAssignment(v, name, r.Raw)
+	default:
+		err = c.checkMessage(v, typeURL, name, r.Raw)
+	}
+	if err != nil {
+		return Resource{},
+			[]*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
+	}
+	if len(v.errs) > 0 {
+		return Resource{}, append(v.errs, chainErrors(r)...)
+	}
+	return r, nil
+}
+
+// checkMessage decodes and validates an entire resource. Only its extensions
+// are cached.
+func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) error {
+	m := NewMessage(typeURL)
+	if m == nil {
+		return errUnsupportedType
+	}
+	if err := proto.Unmarshal(raw, m); err != nil {
+		return err
+	}
+	v.checkResource(name, m)
+	return nil
+}
+
+func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*splitListenerResult, error) {
+	var before []rawChain
+	if old.splitListener != nil {
+		before = old.splitListener.chains
+	}
+	l, chains, err := splitListener(r.rawChunks(), before)
+	if err != nil {
+		return nil, err
+	}
+	v.checkResourceName(name, l)
+	v.checkListener(l, len(chains))
+	names := make(map[uint64]struct{}, len(chains))
+	for i := range chains {
+		ch := &chains[i]
+		if !ch.valid { // otherwise validated in the old listener
+			raw := ch.message()
+			if h := c.hash(hashKindChain, raw); !c.isKnownValid(h) {
+				ch.validationErr = c.checkChain(v, i, raw, h)
+			}
+			ch.nameHash, ch.valid = c.hashChainName(raw), ch.validationErr == nil
+		}
+		names[ch.nameHash] = struct{}{}
+	}
+	if _, unnamed := names[0]; l.GetFilterChainMatcher() != nil && (unnamed || len(names) < len(chains)) {
+		seen := map[string]bool{}
+		for i := range chains {
+			v.checkChainName(i, string(chainName(chains[i].message())), seen)
+		}
+	}
+	v.checkMessage(l)
+	return &splitListenerResult{listener: l, chains: chains}, nil
+}
+
+// hashChainName returns the hash of a serialized filter chain's name, or 0 if
+// it has no name.
+func (c *Checker) hashChainName(chain []byte) uint64 {
+	name := chainName(chain)
+	if len(name) == 0 {
+		return 0
+	}
+	return maphash.Bytes(c.seed, name)
+}
+
+// checkChain validates the serialized filter chain at index i, whose hash h is
+// not cached. It returns the chain's errors instead of adding them to v.
+func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
+	fc, err := decodeChain(raw)
+	if err != nil {
+		return validationErrors{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
+	}
+	others := v.errs
+	defer func() { v.errs = others }()
+	v.errs = nil
+	if v.checkChain(i, fc); len(v.errs) > 0 {
+		return validationErrors(v.errs)
+	}
+	c.markValid(h)
+	return nil
+}
+
+func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
+	if _, _, err := c.split(raw, perClusterFields); err != nil {
+		return err
+	}
+	h := c.hash(hashKindCluster, c.remainingFields)
+	if !c.isKnownValid(h) {
+		if err := c.checkMessage(v, TypeCluster, name, raw); err != nil {
+			return err
+		}
+		if len(v.errs) == 0 {
+			c.markValid(h)
+		}
+		return nil
+	}
+	// The generated protobuf rules apply to one field at a time, so the fields
+	// that are known to be valid can be omitted.
+	own, rest := &clusterv3.Cluster{}, &clusterv3.Cluster{}
+	if err := proto.Unmarshal(c.selectedFields, own); err != nil {
+		return err
+	}
+	if err := proto.Unmarshal(c.remainingFields, rest); err != nil {
+		return err
+	}
+	v.checkResourceName(name, own)
+	v.checkCluster(own, rest)
+	v.checkMessage(own)
+	return nil
+}
+
+// checkExtension validates the extension configuration in the given Any, using
+// the cache. It returns false if the caller must validate the extension in
+// full.
+func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
+	switch messageNameFromURL(a.GetTypeUrl()) {
+	case typeHCM:
+		return c.checkHCM(v, a)
+	case typeIPMatcher:
+		return c.checkIPMatcher(v, a)
+	}
+	c.checkUnlessCached(v, c.hash(hashKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+		func() { v.checkAny(a) })
+	return true
+}
+
+// checkHCM validates an http_connection_manager. If the manager without its
+// routes is known to be valid, only the routes are validated. It returns false
+// if the manager is malformed or has no inline routes.
+func (c *Checker) checkHCM(v *validator, a *anypb.Any) bool {
+	if _, _, err := c.split(a.GetValue(), hcmRouteFieldNumbers); err != nil {
+		return false
+	}
+	routes := &hcmv3.HttpConnectionManager{}
+	if proto.Unmarshal(c.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
+		return false
+	}
+	h := c.hash(hashKindHCM, c.remainingFields)
+	if !c.isKnownValid(h) {
+		c.checkUnlessCached(v, h, func() { v.checkAny(a) })
+		return true
+	}
+	v.checkNestedMessage(pathSegment{field: "route_config", index: noIndex}, routes.GetRouteConfig())
+	return true
+}
+
+// checkIPMatcher validates an IPMatcher one range at a time, using the cache.
+// It returns false if the caller must validate the whole matcher.
+func (c *Checker) checkIPMatcher(v *validator, a *anypb.Any) bool {
+	before, i := len(v.errs), 0
+	rest, err := extractFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
+		c.checkUnlessCached(v, c.hash(hashKindIPRange, raw), func() {
+			r := &matcherv3.IPMatcher_IPRangeMatcher{}
+			if err := proto.Unmarshal(raw, r); err != nil {
+				v.addError("", "%v", err) // discarded below; the caller reports it
+				return
+			}
+			v.checkNestedMessage(pathSegment{field: "range_matchers", index: i}, r)
+		})
+		i++
+	})
+	if err == nil && len(rest) == 0 && len(v.errs) == before && i > 0 {
+		return true
+	}
+	v.errs = v.errs[:before]
+	return false // the caller produces precise messages
+}

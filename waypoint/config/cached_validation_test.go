@@ -1,0 +1,149 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+)
+
+// formatErrors returns the validation errors as sorted lines.
+func formatErrors(ps []*ValidationError) string {
+	var lines []string
+	for _, p := range ps {
+		lines = append(lines, p.Error())
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
+}
+
+// checkSerializedResource returns the validation errors of a serialized
+// resource, including those of its filter chains.
+func (c *Checker) checkSerializedResource(typeURL, name string, raw []byte) []*ValidationError {
+	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
+	return append(problems, chainErrors(r)...)
+}
+
+// validateUncached is the reference implementation for testing the Checker. It
+// validates a fully decoded message without caching.
+func validateUncached(name string, m proto.Message) []*ValidationError {
+	v := &validator{hasAnyOrRegexByType: map[protoreflect.FullName]bool{}}
+	if l, ok := m.(*listenerv3.Listener); ok {
+		v.checkListener(l, len(l.GetFilterChains()))
+		seen := map[string]bool{}
+		for i, c := range l.GetFilterChains() {
+			if l.GetFilterChainMatcher() != nil {
+				v.checkChainName(i, c.GetName(), seen)
+			}
+			if len(c.GetFilters()) == 0 {
+				v.addError(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
+			}
+		}
+	}
+	v.checkResource(name, m)
+	return v.errs
+}
+
+// TestCheckerMatchesUncachedValidation verifies that a Checker reports the same
+// errors as validateUncached, regardless of the contents of its cache.
+func TestCheckerMatchesUncachedValidation(t *testing.T) {
+	base := loadSampleResources(t)
+	old := NewChecker()
+	checked, bad, all := 0, 0, randomCaseCount(1500)
+	for seed := range uint64(all) {
+		res := Resources{
+			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+			Endpoints: maps.Clone(base.Endpoints),
+		}
+		if seed > 0 {
+			corruptResources(res, seed)
+		}
+		for typeURL, set := range map[string]ResourceSet{
+			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+		} {
+			for name, r := range set {
+				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Raw, r.Raw) {
+					continue
+				}
+				checked++
+				m := NewMessage(typeURL)
+				err := proto.Unmarshal(r.Raw, m)
+				before := base.ByType(typeURL, false)[name].Raw
+				replacing := NewChecker()
+				replacing.checkSerializedResource(typeURL, name, before)
+				for variant, c := range map[string]*Checker{
+					"new": NewChecker(), "old": old, "again": old, "replacing": replacing,
+				} {
+					var in []byte // the active version
+					if variant == "replacing" {
+						in = before
+					}
+					accepted, got := c.Accept(typeURL, name, r, Resource{Raw: in})
+					got = append(got, chainErrors(accepted)...)
+					switch {
+					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool {
+						return strings.HasPrefix(p.Reason, "not a valid ")
+					}):
+						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, variant, got)
+					case err != nil:
+					case len(got) < maxValidationErrors && formatErrors(got) != formatErrors(validateUncached(name, m)):
+						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant,
+							formatErrors(got), formatErrors(validateUncached(name, m)))
+					}
+					if len(got) > 0 {
+						bad++
+					}
+				}
+			}
+		}
+	}
+	if checked < all || bad < all/3 || bad > 4*checked-all/3 {
+		t.Errorf("%d resources, %d times bad: mutations are too many or too few", checked, bad)
+	}
+}
+
+func TestCheckerCacheIsBounded(t *testing.T) {
+	c := NewChecker()
+	for i := range uint64(3 * maxValidHashes) {
+		c.markValid(i)
+	}
+	if len(c.recentValidHashes)+len(c.olderValidHashes) > 2*maxValidHashes || c.isKnownValid(0) ||
+		!c.isKnownValid(3*maxValidHashes-1) || !c.isKnownValid(2*maxValidHashes) {
+		t.Errorf("%d and %d are remembered", len(c.recentValidHashes), len(c.olderValidHashes))
+	}
+}
+
+func BenchmarkCheck(b *testing.B) {
+	res := generateMeshResources(b, 10_000)
+	check := func(b *testing.B, c *Checker) {
+		for typeURL, set := range map[string]ResourceSet{
+			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+		} {
+			for name, r := range set {
+				if ps := c.checkSerializedResource(typeURL, name, r.Raw); len(ps) > 0 {
+					b.Fatal(name, ps)
+				}
+			}
+		}
+	}
+	b.Run("first", func(b *testing.B) {
+		for range b.N {
+			check(b, NewChecker())
+		}
+	})
+	b.Run("listener again", func(b *testing.B) {
+		c := NewChecker()
+		check(b, c)
+		b.SetBytes(int64(len(res.Listeners["main_internal"].Raw)))
+		b.ResetTimer()
+		for range b.N {
+			c.checkSerializedResource(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
+		}
+	})
+}

@@ -1,0 +1,251 @@
+package config
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// generateMeshResources returns resources for n copies of the sample Service.
+// Each has one HTTP port, a filter chain, a cluster and two endpoints.
+func generateMeshResources(tb testing.TB, n int) Resources {
+	tb.Helper()
+	res := loadSampleResources(tb)
+	const host = "helloworld.default.svc.cluster.local"
+	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Raw)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	var chain *listenerv3.FilterChain
+	for _, raw := range chains {
+		if string(chainName(raw)) == helloPort5000Name {
+			chain, err = decodeChain(raw)
+		}
+	}
+	if err != nil || chain == nil {
+		tb.Fatal("no chain", err)
+	}
+	ips := &matcherv3.IPMatcher{}
+	custom := rest.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
+	if err := custom.GetTypedConfig().UnmarshalTo(ips); err != nil {
+		tb.Fatal(err)
+	}
+	one := ips.RangeMatchers[0]
+	ips.RangeMatchers = nil
+	cluster, cla := res.Clusters[helloPort5000Name].Raw, res.Endpoints[helloPort5000Name].Raw
+	var out []byte
+	for i := range n {
+		// The name has the original's length, so the wire encoding stays valid.
+		other := fmt.Sprintf("hellow%04x.default.svc.cluster.local", i)
+		if len(other) != len(host) {
+			tb.Fatal("a name of another length")
+		}
+		swap := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), host, other)) }
+		name := strings.ReplaceAll(helloPort5000Name, host, other)
+		c, err := proto.Marshal(chain)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsFieldNumber, protowire.BytesType), swap(c))
+		res.Clusters[name] = Resource{Raw: swap(cluster)}
+		res.Endpoints[name] = Resource{Raw: swap(cla)}
+		m := proto.Clone(one).(*matcherv3.IPMatcher_IPRangeMatcher)
+		m.Ranges = []*xdscorev3.CidrRange{
+			{AddressPrefix: fmt.Sprintf("10.%d.%d.1", 97+i/250, i%250), PrefixLen: wrapperspb.UInt32(32)},
+		}
+		action, err := anypb.New(wrapperspb.String(name))
+		if err != nil {
+			tb.Fatal(err)
+		}
+		ports := m.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
+		ports.Map = map[string]*matcherv3.Matcher_OnMatch{"5000": {OnMatch: &matcherv3.Matcher_OnMatch_Action{
+			Action: &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: action},
+		}}}
+		ips.RangeMatchers = append(ips.RangeMatchers, m)
+	}
+	if custom.TypedConfig, err = anypb.New(ips); err != nil {
+		tb.Fatal(err)
+	}
+	head, err := proto.Marshal(rest)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	res.Listeners["main_internal"] = Resource{Raw: append(head, out...)}
+	return res
+}
+
+// splitRawListener returns the listener in raw without its filter chains, and
+// the serialized chains.
+func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
+	l, fields, err := splitListener([][]byte{raw}, nil)
+	var chains [][]byte
+	for _, c := range fields {
+		chains = append(chains, c.message())
+	}
+	return l, chains, err
+}
+
+// splitIntoFields converts r to the RawFields form, as the xDS client does for
+// a large resource. Fields that are already in known share its memory. A
+// malformed resource is returned unchanged.
+func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
+	var fields [][]byte
+	for raw := r.Raw; len(raw) > 0; {
+		_, _, n := protowire.ConsumeField(raw)
+		if n < 0 {
+			return r
+		}
+		if known[string(raw[:n])] == nil {
+			known[string(raw[:n])] = raw[:n:n]
+		}
+		fields, raw = append(fields, known[string(raw[:n])]), raw[n:]
+	}
+	return Resource{RawFields: fields}
+}
+
+func TestMeshCompiles(t *testing.T) {
+	p, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
+	if len(rep.FailClosedResources) > 0 || len(p.Clusters) < 300 {
+		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.FailClosedResources)
+	}
+	if m := chainsByName(p); len(m) != 300 {
+		t.Errorf("%d chains", len(m))
+	}
+}
+
+func BenchmarkInitialCompile(b *testing.B) {
+	for _, n := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			res := generateMeshResources(b, n)
+			reportCPUTime(b)
+			var keep []any
+			for range b.N {
+				runtime.GC()
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				c := New(fakeOptions())
+				p, _ := c.Compile(res)
+				b.StopTimer()
+				runtime.GC()
+				runtime.ReadMemStats(&after)
+				keep = append(keep[:0], c, p)
+				b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/float64(n), "heapB/service")
+				b.StartTimer()
+			}
+			runtime.KeepAlive(keep)
+		})
+	}
+}
+
+func BenchmarkEndpointChange(b *testing.B) {
+	for _, n := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			res := generateMeshResources(b, n)
+			c := New(fakeOptions())
+			c.Compile(res)
+			name := strings.ReplaceAll(helloPort5000Name, "helloworld", "hellow0007")
+			two := res.Endpoints[name]
+			reportCPUTime(b)
+			for i := range b.N {
+				res.Endpoints[name] = Resource{Raw: two.Raw[:len(two.Raw)*(i%2)]}
+				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {name}})
+			}
+		})
+	}
+}
+
+// processCPUTime returns the CPU time that this process has used. On a busy
+// machine, it is more meaningful than wall time.
+func processCPUTime() time.Duration {
+	var r syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+		panic(err)
+	}
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
+
+// reportCPUTime resets the benchmark timer, and reports the CPU time per
+// operation when the benchmark ends.
+func reportCPUTime(b *testing.B) {
+	b.ResetTimer()
+	began := processCPUTime()
+	b.Cleanup(func() { b.ReportMetric(float64(processCPUTime()-began)/float64(b.N)/1e6, "cpu-ms/op") })
+}
+
+// BenchmarkServiceChange measures adding or removing one Service, which resends
+// the whole listener along with the Service's cluster and endpoints.
+func BenchmarkServiceChange(b *testing.B) {
+	const n = 10_000
+	for _, stage := range []string{"check", "compile"} {
+		b.Run(stage, func(b *testing.B) {
+			more := generateMeshResources(b, n+1)
+			fewer := generateMeshResources(b, n)
+			name := strings.ReplaceAll(helloPort5000Name, "helloworld", fmt.Sprintf("hellow%04x", n))
+			known := map[string][]byte{}
+			for _, res := range []Resources{more, fewer} {
+				res.Listeners["main_internal"] = splitIntoRawFields(res.Listeners["main_internal"], known)
+			}
+			check, c := NewChecker(), New(fakeOptions())
+			check.Accept(TypeListener, "main_internal", fewer.Listeners["main_internal"], Resource{})
+			c.Compile(fewer)
+			reportCPUTime(b)
+			for i := range b.N {
+				res, before := more, fewer
+				if i%2 == 1 {
+					res, before = fewer, more
+				}
+				if stage == "check" {
+					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"],
+						before.Listeners["main_internal"])
+				} else {
+					c.CompileChanged(res, ResourceChanges{
+						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
+					})
+				}
+			}
+		})
+	}
+}
+
+func BenchmarkCompileUnchanged(b *testing.B) {
+	res := generateMeshResources(b, 10000)
+	c := New(fakeOptions())
+	c.Compile(res)
+	reportCPUTime(b)
+	for range b.N {
+		c.Compile(res)
+	}
+}
+
+func BenchmarkChainChange(b *testing.B) {
+	for _, n := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			res := generateMeshResources(b, n)
+			c := New(fakeOptions())
+			c.Compile(res)
+			raw := res.Listeners["main_internal"].Raw
+			other := []byte(strings.Replace(string(raw), "allow-get", "allow-put", 1))
+			reportCPUTime(b)
+			for i := range b.N {
+				if i%2 == 0 {
+					res.Listeners["main_internal"] = Resource{Raw: other}
+				} else {
+					res.Listeners["main_internal"] = Resource{Raw: raw}
+				}
+				c.Compile(res)
+			}
+		})
+	}
+}

@@ -1,0 +1,320 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+)
+
+// defaultConnectTimeout is Envoy's default connect_timeout. A waypoint's
+// built-in clusters do not set one.
+const defaultConnectTimeout = 5 * time.Second
+
+// A compiledCluster is a compiled Cluster together with its endpoints.
+type compiledCluster struct {
+	raw  []byte
+	base *clusterBase
+	// result is the cluster built from base and inputs. It is nil until the
+	// endpoints have been compiled.
+	result             *compiled.Cluster
+	inputs             compileInputs
+	endpointFieldUsage *fieldUsage // nil if there is no EDS assignment
+	// endpointCache holds the compiled endpoints of a large assignment for
+	// reuse.
+	endpointCache map[contentDigest]compiledEndpoint
+}
+
+// A clusterBase is a compiled Cluster without its endpoints. It is recompiled
+// only when the Cluster changes, and is immutable.
+type clusterBase struct {
+	// template is copied for each assignment, and its endpoints, internal
+	// listener, DNS names and original destination are then filled in.
+	template               compiled.Cluster
+	discoveryType          clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
+	edsName                string                          // empty if the endpoints are inline
+	inlineAssignment       *endpointv3.ClusterLoadAssignment
+	defaultTransportSocket *transportSocket
+	socketMatches          []transportSocketMatch
+	originalDstConfig      *clusterv3.Cluster_OriginalDstLbConfig
+	secrets                []SecretRef
+	fieldUsage             []*fieldUsage
+	notes                  []string
+	// lastGood is non-nil if this is an older version, kept because the newest
+	// one cannot be applied.
+	lastGood *lastGoodClusterState
+	// securitySettingsUnknown is true if the settings that secure upstream
+	// connections could not be compiled.
+	securitySettingsUnknown bool
+}
+
+// compileCluster returns the named cluster with its endpoints. It reuses the
+// previous result if the inputs are unchanged.
+func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
+	c := g.updateClusterBase(name, g.resources.Clusters[name])
+	if c.result != nil && g.inputsUnchanged(&c.inputs) {
+		return c.result
+	}
+	from := &dependencyRecorder{resourceGraph: g}
+	var cla *endpointv3.ClusterLoadAssignment
+	var large *lazyLoadAssignment
+	var usage *fieldUsage
+	var err error
+	if c.base.edsName != "" {
+		if r, ok := from.lookupResource(TypeEndpoint, c.base.edsName); ok && len(r.Raw) >= largeAssignmentBytes {
+			large, err = r.takeAssignment()
+			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
+		} else if ok {
+			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
+				usage = g.fieldCounter.countFields(newAnyDecoder(), cla)
+			}
+		}
+	}
+	out := c.base.buildCluster(cla, from)
+	if large != nil && err == nil {
+		usage, err = g.compileLargeAssignment(c, out, large, from)
+	}
+	if err == nil && usage != nil {
+		err = failClosedError(usage)
+	}
+	if err != nil {
+		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
+	}
+	c.result, c.inputs, c.endpointFieldUsage = out, from.inputs, usage
+	if delete(g.clustersWithProblems, name); c.hasProblems() {
+		g.clustersWithProblems[name] = true
+	}
+	if delete(g.internalClusters, name); out.InternalListener != nil {
+		g.internalClusters[name] = out
+	}
+	return out
+}
+
+// updateClusterBase returns the cache entry of the named cluster. It recompiles
+// the entry's base from r if the resource has changed or a wait for secrets has
+// ended.
+func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledCluster {
+	raw, old := r.Raw, g.clusters[name]
+	if old == nil {
+		return g.storeCluster(name, raw, g.compileClusterBase(name, raw))
+	}
+	if equalBytes(old.raw, raw) && !g.isSecretWaitOver(old.base) {
+		old.raw = raw
+		return old
+	}
+	return g.storeCluster(name, raw, g.selectClusterVersion(old.base, g.compileClusterBase(name, raw)))
+}
+
+// compileClusterBase compiles the serialized Cluster raw without its endpoints.
+// Clusters that differ only in [perClusterFields] share one compilation of the
+// remaining fields.
+func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase {
+	failed := func(err error) *clusterBase {
+		err = fmt.Errorf("not a valid Cluster: %w", err)
+		return &clusterBase{
+			template:                compiled.Cluster{Name: name, ConfigErr: err},
+			defaultTransportSocket:  &transportSocket{configErr: err},
+			securitySettingsUnknown: true,
+		}
+	}
+	own, rest, err := g.sharedCache.split(raw, perClusterFields)
+	if err != nil {
+		return failed(err)
+	}
+	shared := g.sharedCache.clusters[string(rest)]
+	if shared == nil {
+		m := &clusterv3.Cluster{}
+		if err := proto.Unmarshal(rest, m); err != nil {
+			return failed(err)
+		}
+		d := newAnyDecoder()
+		shared = d.compileSharedBase(m)
+		shared.fieldUsage = []*fieldUsage{g.fieldCounter.countFields(d, m)}
+		shared.template.ConfigErr = errors.Join(shared.template.ConfigErr, failClosedError(shared.fieldUsage...))
+		g.sharedCache.clusters[string(rest)] = shared
+	}
+	m := &clusterv3.Cluster{}
+	if err := proto.Unmarshal(own, m); err != nil {
+		return failed(err)
+	}
+	b := shared.withPerClusterFields(m)
+	b.template.Name = name
+	b.fieldUsage = append(slices.Clip(shared.fieldUsage), g.fieldCounter.countFields(newAnyDecoder(), m))
+	b.template.ConfigErr = errors.Join(b.template.ConfigErr, failClosedError(b.fieldUsage[1:]...))
+	return b
+}
+
+// perClusterFields are the Cluster fields that differ between otherwise
+// identical clusters, such as those of Services without a DestinationRule.
+var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+	"load_assignment", "metadata")
+
+// compileSharedBase compiles all fields of c except [perClusterFields]. Any
+// error makes the whole cluster fail closed, and requests to it receive a 503.
+func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
+	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
+	out := &b.template
+	errs := []error{b.setType(d, c)}
+	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultConnectTimeout)
+
+	out.LB, b.notes = d.compileLBConfig(c)
+	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
+	out.Outlier = compileOutlierDetection(c.GetOutlierDetection())
+
+	notes, err := d.compileUpstreamHTTP(c, out)
+	errs = append(errs, err)
+	b.notes = append(b.notes, notes...)
+	b.securitySettingsUnknown = err != nil || c.GetTransportSocketMatcher() != nil
+
+	b.defaultTransportSocket = d.compileTransportSocket(c.GetTransportSocket())
+	errs = append(errs, b.defaultTransportSocket.configErr)
+	b.securitySettingsUnknown = b.securitySettingsUnknown || b.defaultTransportSocket.configErr != nil
+	for _, m := range c.GetTransportSocketMatches() {
+		t := d.compileTransportSocket(m.GetTransportSocket())
+		errs = append(errs, t.configErr)
+		b.securitySettingsUnknown = b.securitySettingsUnknown || t.configErr != nil
+		match := map[string]string{}
+		for k, v := range m.GetMatch().GetFields() {
+			match[k] = v.GetStringValue()
+		}
+		b.socketMatches = append(b.socketMatches, transportSocketMatch{m.GetName(), match, t})
+	}
+	if out.DynamicDNS != nil {
+		b.setDynamicDNSHops()
+	}
+	if c.GetTransportSocketMatcher() != nil {
+		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
+	}
+	for _, f := range c.GetFilters() {
+		if f.GetConfigDiscovery() != nil {
+			errs = append(errs, fmt.Errorf("filters %q: config_discovery is not supported on a cluster", f.GetName()))
+			continue
+		}
+		e, err := d.unpack(f.GetTypedConfig())
+		if err != nil {
+			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
+		} else if _, ok := noEffectExtensions[e.Type]; !ok {
+			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
+		}
+	}
+	b.secrets, out.SendsProxyHeader = b.defaultTransportSocket.secrets, b.defaultTransportSocket.sendsProxyHeader()
+	for _, m := range b.socketMatches {
+		b.secrets = append(b.secrets, m.secrets...)
+		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyHeader()
+	}
+	out.ConfigErr = errors.Join(errs...)
+	return b
+}
+
+// withPerClusterFields returns a copy of b with the [perClusterFields] of c
+// applied.
+func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
+	clone := *b
+	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(),
+		c.GetAltStatName(), c.GetMetadata()
+	if clone.discoveryType == clusterv3.Cluster_EDS {
+		clone.edsName = c.GetEdsClusterConfig().GetServiceName()
+		if clone.edsName == "" {
+			clone.edsName = c.GetName()
+		}
+	} else {
+		clone.inlineAssignment = c.GetLoadAssignment()
+	}
+	clone.setServiceMetadata(c.GetMetadata())
+	if d := clone.template.DynamicDNS; d != nil {
+		own := *d
+		if own.HostWildcard = clone.template.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
+			own.HostWildcard = "" // only the routes restrict the names
+		}
+		clone.template.DynamicDNS = &own
+	}
+	return &clone
+}
+
+func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
+	if ct := c.GetClusterType(); ct != nil {
+		return b.compileDynamicDNS(d, ct)
+	}
+	switch b.discoveryType = c.GetType(); b.discoveryType {
+	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
+	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
+		b.template.DNS = &compiled.DNS{
+			// Envoy's default.
+			RefreshRate:       xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
+			Jitter:            c.GetDnsJitter().AsDuration(),
+			RespectTTL:        c.GetRespectDnsTtl(),
+			KeepLastAddresses: c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
+			Family:            c.GetDnsLookupFamily(),
+		}
+	default:
+		return fmt.Errorf("type %v is not supported", c.GetType())
+	}
+	return nil
+}
+
+// setServiceMetadata records, for telemetry, the Service that istiod names in
+// the cluster metadata m.
+func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
+	istio := m.GetFilterMetadata()["istio"].GetFields()
+	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
+		s := list[0].GetStructValue().GetFields()
+		b.template.Service = telemetry.Service{
+			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(),
+			Namespace: s["namespace"].GetStringValue(),
+		}
+	}
+}
+
+// buildCluster returns the cluster that results from b and the EDS assignment
+// cla. cla is nil if no assignment has arrived.
+func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) *compiled.Cluster {
+	c := b.template
+	c.Warm = true
+	if b.edsName != "" {
+		c.Warm = cla != nil
+	} else {
+		cla = b.inlineAssignment
+	}
+	if c.DynamicDNS != nil {
+		return &c
+	}
+	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		c.OriginalDst = b.buildOriginalDst()
+		return &c
+	}
+	if cla == nil {
+		return &c
+	}
+	if c.DNS != nil {
+		dns := *c.DNS
+		c.DNS = &dns
+	}
+	b.compileEndpoints(&c, cla, from)
+	c.DropFraction = dropFraction(cla.GetPolicy().GetDropOverloads())
+	return &c
+}
+
+// buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
+// which dials the tunnel's own destination without HBONE.
+func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
+	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
+	layers := b.defaultTransportSocket.hops
+	return &compiled.OriginalDst{
+		Hops: func(dst netip.AddrPort) []compiled.Hop {
+			return append(directDialHops(withPort(dst, port)), layers...)
+		},
+		DisplayName: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
+	}
+}

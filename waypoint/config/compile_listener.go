@@ -1,0 +1,306 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+)
+
+// A compiledListener is a compiled Listener with its filter chains. A tunnel
+// forwarder has a forwarder instead of chains.
+type compiledListener struct {
+	rawChunks          [][]byte // the serialized Listener
+	chains             []*compiledChain
+	chainsWithProblems []*compiledChain // the chains whose hasFaults is true
+
+	// socketListener is set for a listener with an address, and internal for a
+	// listener that selects chains for tunnels. Both are set if the Listener
+	// could not be decoded.
+	socketListener   *compiled.Listener
+	internalListener *compiled.InternalListener
+	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
+	fieldUsage       []*fieldUsage
+	notes            []string
+
+	unresolvedForwarder *tunnelForwarder // destination cluster not resolved
+	forwarder           *tunnelForwarder // destination cluster resolved
+
+	everServed bool // an earlier version did not fail closed
+}
+
+// configErr returns the reason why the listener itself fails closed, or nil. It
+// ignores errors in the listener's chains and in a forwarder's destination.
+func (l *compiledListener) configErr() error {
+	switch {
+	case l.unresolvedForwarder != nil:
+		return l.unresolvedForwarder.err
+	case l.internalListener != nil:
+		return l.internalListener.ConfigErr
+	}
+	return l.socketListener.ConfigErr
+}
+
+// compileListener compiles the Listener r and its chains. It reuses the
+// unchanged parts of old, the previous version, which may be nil.
+func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
+	out := &compiledListener{
+		rawChunks: r.rawChunks(), everServed: old != nil && (old.everServed || old.configErr() == nil),
+	}
+	l, chains, err := r.takeListener()
+	if err != nil { // the kind is unknown, so fail both
+		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
+		out.internalListener = &compiled.InternalListener{
+			Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err,
+		}
+		return out
+	}
+	c := &listenerCompiler{anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previous: old}
+	if old == nil {
+		c.previous = &compiledListener{}
+	}
+	if len(chains) == 1 && c.tryCompileForwarder(&chains[0]) {
+		return out
+	}
+	c.compileChains(chains)
+	c.compileDefaultChain()
+	logs, notes, err := c.opt.compileAccessLogs(l.GetAccessLog())
+	if out.notes = notes; err != nil {
+		out.notes = append(out.notes, "access_log: "+err.Error())
+	}
+	if l.GetInternalListener() == nil {
+		c.compileSocketListener(l)
+	} else {
+		c.compileInternalListener(l, logs)
+	}
+	return out
+}
+
+// A listenerCompiler holds the state for compiling one listener.
+type listenerCompiler struct {
+	*anyDecoder
+	*resourceGraph
+	listener         *listenerv3.Listener // without filter_chains
+	result, previous *compiledListener
+}
+
+// tryCompileForwarder compiles the listener, which has only the given filter
+// chain, as a tunnel forwarder. It returns false if the listener is not a
+// tunnel forwarder.
+func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
+	fc, err := decodeChain(chain.message())
+	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {
+		return false
+	}
+	p := c.compileForwarder(c.listener, fc, c.opt.Baggage)
+	c.result.fieldUsage = []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, c.listener, fc)}
+	if err := errors.Join(chain.validationErr, failClosedError(c.result.fieldUsage...)); err != nil && p.err == nil {
+		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
+	}
+	c.result.unresolvedForwarder = p
+	return true
+}
+
+// compileChains compiles the listener's filter_chains, reusing those that have
+// not changed.
+func (c *listenerCompiler) compileChains(fields []rawChain) {
+	before := prevVersionIndex[compiledChain]{
+		elements: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+	}
+	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
+	for i := range fields {
+		raw := fields[i].message()
+		last := before.find(chainName(raw))
+		ch := last
+		// The second of two identical chains is compiled again.
+		if last == nil || !equalBytes(last.raw, raw) || last.listener == c.result || !c.inputsUnchanged(&last.inputs) {
+			ch = c.compileRawChain(&fields[i])
+			// An unnamed chain is recognized only if it is the only one.
+			if ch.name == "" && len(c.previous.filterChains()) != 1 {
+				last = nil
+			}
+			c.finishChain(ch, last)
+		}
+		// Refer to the new bytes, so that the old listener can be freed.
+		ch.raw = raw
+		c.addChain(ch)
+	}
+}
+
+// compileDefaultChain compiles the listener's default_filter_chain, if it has
+// one.
+func (c *listenerCompiler) compileDefaultChain() {
+	fc := c.listener.GetDefaultFilterChain()
+	if fc == nil {
+		return
+	}
+	c.listener.DefaultFilterChain = nil // its fields are counted with the chain
+	ch := c.compileChain(fc)
+	ch.isDefault = true
+	var err error
+	if ch.raw, err = proto.Marshal(fc); err != nil {
+		// A later invalid version then has no routes to fall back to.
+		ch.raw = nil
+	}
+	c.finishChain(ch, c.previous.defaultChain())
+	c.addChain(ch)
+}
+
+func (c *listenerCompiler) addChain(ch *compiledChain) {
+	ch.listener = c.result
+	c.result.chains = append(c.result.chains, ch)
+	if ch.hasProblems {
+		c.result.chainsWithProblems = append(c.result.chainsWithProblems, ch)
+	}
+}
+
+// defaultChain returns the listener's default_filter_chain, which is stored
+// last, or nil if there is none.
+func (l *compiledListener) defaultChain() *compiledChain {
+	if n := len(l.chains); n > 0 && l.chains[n-1].isDefault {
+		return l.chains[n-1]
+	}
+	return nil
+}
+
+// filterChains returns the listener's chains without the default chain.
+func (l *compiledListener) filterChains() []*compiledChain {
+	if l.defaultChain() != nil {
+		return l.chains[:len(l.chains)-1]
+	}
+	return l.chains
+}
+
+// compileSocketListener compiles a listener that has a socket address, which
+// for a waypoint is the HBONE port.
+func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
+	out := &compiled.Listener{Name: l.GetName()}
+	var errs []error
+	addrs := []*corev3.Address{l.GetAddress()}
+	for _, a := range l.GetAdditionalAddresses() {
+		addrs = append(addrs, a.GetAddress())
+	}
+	for _, a := range addrs {
+		ap, err := listenAddress(a)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("address: %w", err))
+			continue
+		}
+		out.Addresses = append(out.Addresses, ap)
+	}
+	for _, f := range l.GetListenerFilters() {
+		errs = append(errs, fmt.Errorf("listener_filters %q: only supported on an internal listener", f.GetName()))
+	}
+	if l.GetFilterChainMatcher() != nil {
+		errs = append(errs, errors.New("filter_chain_matcher: only supported on an internal listener"))
+	}
+	if l.GetUseOriginalDst().GetValue() {
+		errs = append(errs, errors.New("use_original_dst: not supported"))
+	}
+	switch chains := c.result.chains; {
+	case len(chains) == 0:
+		errs = append(errs, errors.New("filter_chains: must not be empty"))
+	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasChainMatch):
+		out.Chain, out.TLS = chains[0].result, chains[0].tls
+	default:
+		errs = append(errs,
+			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
+				"supports only a single catch-all chain", len(chains)))
+	}
+	c.result.socketListener, c.result.fieldUsage = out, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)}
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
+}
+
+func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
+	s := a.GetSocketAddress()
+	if s == nil {
+		return netip.AddrPort{}, errors.New("the listener address must be a socket_address")
+	}
+	if err := checkSocketAddress(s, false); err != nil {
+		return netip.AddrPort{}, err
+	}
+	ip, err := netip.ParseAddr(s.GetAddress())
+	return netip.AddrPortFrom(ip, uint16(s.GetPortValue())), err
+}
+
+// defaultInspectTimeout is Envoy's default for listener_filters_timeout.
+const defaultInspectTimeout = 15 * time.Second
+
+// compileInternalListener compiles an internal listener that selects a filter
+// chain by the tunnel's destination.
+func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
+	out := &compiled.InternalListener{
+		Name:              l.GetName(),
+		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
+		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
+		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
+		AccessLogs:        logs,
+	}
+	var errs []error
+	for _, f := range l.GetListenerFilters() {
+		if err := c.compileListenerFilter(out, f); err != nil {
+			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
+		}
+	}
+	chains := c.result.filterChains()
+	m := &matcherCompiler{
+		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out,
+		chainsByName: make(map[string]*compiledChain, len(chains)),
+		prevIPRanges: prevVersionIndex[compiledIPRange]{
+			elements: c.previous.ipRanges, keyOf: func(r *compiledIPRange) string { return r.raw },
+		},
+	}
+	matched := 0
+	for _, ch := range chains {
+		if _, ok := m.chainsByName[ch.name]; !ok {
+			m.chainsByName[ch.name] = ch
+		}
+		if ch.hasChainMatch {
+			matched++
+		}
+		if ch.tls != nil {
+			errs = append(errs,
+				fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
+		}
+	}
+	if def := c.result.defaultChain(); def != nil {
+		out.DefaultMatch = catchAllMatch(def)
+	}
+	switch {
+	case l.GetFilterChainMatcher() != nil:
+		m.hasUniqueChainNames = len(m.chainsByName) == len(chains)
+		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
+		slices.Sort(m.leafErrors) // collected in map order
+	case matched > 0:
+		errs = append(errs, errors.New(
+			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
+	case len(chains) == 1:
+		out.DefaultMatch = catchAllMatch(chains[0])
+	case len(chains) > 1:
+		errs = append(errs,
+			fmt.Errorf("filter_chains: found %d chains but no filter_chain_matcher to select one", len(chains)))
+	case out.DefaultMatch == nil:
+		errs = append(errs, errors.New("filter_chains: must not be empty"))
+	}
+	if out.Addresses == nil {
+		out.Addresses = compiled.NewAddressTable(0)
+	}
+	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
+	c.result.fieldUsage = slices.Concat(m.fieldUsage, []*fieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)})
+	c.result.notes = append(c.result.notes, m.leafErrors...)
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
+}
+
+func catchAllMatch(ch *compiledChain) *compiled.PortMatch {
+	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.result}}
+}

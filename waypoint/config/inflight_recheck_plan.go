@@ -1,0 +1,203 @@
+package config
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"hash"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+)
+
+// A filterRecheckRole specifies how a change to a filter affects in-flight
+// requests. See package recheck.
+type filterRecheckRole uint8
+
+const (
+	// roleGuard is for a filter that can deny a request based on its
+	// attributes. It is the default, so that a newly implemented filter is
+	// safe.
+	roleAccessControl filterRecheckRole = iota
+	// roleTransformer is for a filter that changes attributes that a later
+	// policy or guard can read.
+	roleTransformer
+	// rolePassive is for a filter that observes, delays or limits traffic, or
+	// changes only bodies and responses. Changing it does not affect in-flight
+	// requests.
+	rolePassive
+)
+
+// recheckRoleForType returns the role of a filter by the type of its
+// configuration.
+func recheckRoleForType(configType string) filterRecheckRole {
+	switch configType {
+	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
+		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
+		"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb",
+		"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation",
+		"envoy.extensions.filters.http.header_to_metadata.v3.Config",
+		"envoy.extensions.filters.http.ip_tagging.v3.IPTagging",
+		"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata",
+		"envoy.extensions.filters.http.set_filter_state.v3.Config",
+		"envoy.extensions.filters.http.set_metadata.v3.Config",
+		"envoy.extensions.filters.network.set_filter_state.v3.Config":
+		return roleTransformer
+	case "envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency",
+		"envoy.extensions.filters.http.admission_control.v3.AdmissionControl",
+		"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit",
+		"envoy.extensions.filters.http.buffer.v3.Buffer",
+		"envoy.extensions.filters.http.compressor.v3.Compressor",
+		"envoy.extensions.filters.http.cors.v3.Cors",
+		"envoy.extensions.filters.http.fault.v3.HTTPFault",
+		"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig",
+		"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
+		"envoy.extensions.filters.http.ratelimit.v3.RateLimit",
+		"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit",
+		"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit",
+		"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy",
+		"envoy.tcp.metadataexchange.config.MetadataExchange",
+		"io.istio.http.peer_metadata.Config",
+		"stats.PluginConfig":
+		return rolePassive
+	}
+	return roleAccessControl
+}
+
+// A recheckPlanEntry describes one compiled filter for a [recheck.FilterPlan],
+// which determines how a configuration change affects in-flight requests.
+type recheckPlanEntry struct {
+	key    recheck.FilterConfigKey
+	role   filterRecheckRole
+	policy filter.Policy // nil unless the filter can be evaluated again
+}
+
+// newRecheckPlanEntry returns the recheck plan entry for the filter f, which
+// was compiled from the decoded configuration e. The argument packed is the
+// serialized form of e.
+func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntry {
+	entry := recheckPlanEntry{role: recheckRoleForType(e.Type)}
+	if _, ok := f.(filter.Passive); ok {
+		entry.role = rolePassive
+	}
+	if p, ok := f.(filter.Policy); ok {
+		entry.policy, entry.role = p, rolePassive
+		if p.MarksRequests() {
+			entry.role = roleTransformer
+		}
+	} else if entry.role == rolePassive {
+		return entry
+	}
+	h := sha256.New()
+	hashBytes(h, []byte(e.Type))
+	if entry.role == rolePassive || e.Message == nil {
+		// Policies can be large. If only their serialization changes, they are
+		// evaluated again, which is harmless.
+		hashBytes(h, packed.GetValue())
+	} else {
+		hashMessage(h, e.Message)
+	}
+	copy(entry.key[:], h.Sum(nil))
+	return entry
+}
+
+// addToPlan appends the filter to the recheck plan p. It reports whether the
+// filter is a stage of the plan, that is, whether its role is guard or
+// transformer rather than passive.
+func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
+	if e.policy != nil {
+		p.AddPolicy(e.key, e.policy)
+	}
+	switch e.role {
+	case roleAccessControl:
+		p.AddRejectingFilter(e.key)
+	case roleTransformer:
+		p.AddMutatingFilter(e.key)
+	case rolePassive:
+	}
+	return e.role != rolePassive
+}
+
+// addRoutesToRecheckPlan rebuilds the recheck plan of h if routes configure or
+// disable one of its filters. It must run before applyRouteToggles replaces the
+// filters.
+//
+// No route is matched after a push, so the per-route configuration of a filter
+// counts as part of the filter's own. An RBAC filter that depends on the route
+// cannot be evaluated again, and counts as a guard.
+func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
+	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
+		return
+	}
+	h.RecheckPlan, h.Filters = new(recheck.FilterPlan), slices.Clone(h.Filters)
+	for i, entry := range c.recheckPlanEntries {
+		name := h.Filters[i].Name()
+		off := slices.Contains(c.disabledFilters, name)
+		if off && !c.routeToggledFilters[name] {
+			continue
+		}
+		if c.perRouteFilterNames[name] && (entry.role != rolePassive || entry.policy != nil) {
+			if entry.policy != nil {
+				entry.policy, entry.role = nil, roleAccessControl
+			}
+			entry.key = recheckKeyWithRoutes(entry.key, name, off, rc)
+		}
+		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
+	}
+}
+
+// recheckKeyWithRoutes extends the key of the named filter with its per-route
+// configuration, and with the conditions under which that applies. Routes that
+// do not mention the filter leave the key unchanged.
+func recheckKeyWithRoutes(
+	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
+) recheck.FilterConfigKey {
+	h := sha256.New()
+	hashBytes(h, key[:])
+	if off {
+		hashBytes(h, []byte("disabled"))
+	}
+	add := func(configs map[string]*anypb.Any, scope ...proto.Message) {
+		config, ok := configs[name]
+		if !ok {
+			return
+		}
+		hashMessage(h, config)
+		for _, m := range scope {
+			hashMessage(h, m)
+		}
+	}
+	add(rc.GetTypedPerFilterConfig())
+	for _, v := range rc.GetVirtualHosts() {
+		host := &routev3.VirtualHost{Domains: v.GetDomains()}
+		add(v.GetTypedPerFilterConfig(), host)
+		for _, r := range v.GetRoutes() {
+			add(r.GetTypedPerFilterConfig(), host, r.GetMatch())
+			for _, w := range r.GetRoute().GetWeightedClusters().GetClusters() {
+				add(w.GetTypedPerFilterConfig(), host, r.GetMatch(),
+					&routev3.WeightedCluster_ClusterWeight{Name: w.GetName()})
+			}
+		}
+	}
+	copy(key[:], h.Sum(nil))
+	return key
+}
+
+// hashBytes writes b with its length, so that adjacent values cannot run
+// together.
+func hashBytes(h hash.Hash, b []byte) {
+	h.Write(binary.AppendUvarint(nil, uint64(len(b))))
+	h.Write(b)
+}
+
+func hashMessage(h hash.Hash, m proto.Message) {
+	// The message was decoded from valid bytes, so encoding it cannot fail.
+	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	hashBytes(h, b)
+}

@@ -1,0 +1,297 @@
+package config
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// A Report describes how completely a set of xDS resources was applied. It is
+// immutable.
+type Report struct {
+	// FieldCountsByClass is the number of fields that are set, by support
+	// class.
+	FieldCountsByClass fieldSupportCounts
+	// UnsupportedFields lists the fields that are set but not supported. They
+	// are sorted by class, most severe first, and then by path.
+	UnsupportedFields []UnsupportedField
+	// FailedParts lists the parts that fail closed.
+	FailClosedResources []FailClosedResource
+	// UnappliedResources lists the parts whose newest version is not fully
+	// active, including those that fail closed.
+	UnappliedResources []UnappliedResource
+	// Notes lists harmless omissions and substitutions, by resource.
+	Notes []Note
+}
+
+// An UnsupportedField describes an xDS field that is set in the configuration
+// but not supported.
+type UnsupportedField struct {
+	Path   string                 `json:"path"` // message and field, as in fields.txt
+	Class  xdsfields.SupportClass `json:"class"`
+	Reason string                 `json:"why"`
+	Count  int                    `json:"count"`
+	// Resource names one resource that sets the field, such as "Listener
+	// main_internal, filter chain direct-http". Example is the field's value in
+	// that resource.
+	Resource     string `json:"resource"`
+	ExampleValue string `json:"example"`
+}
+
+// A FailClosedResource is a listener, filter chain, cluster or endpoint that
+// fails closed.
+type FailClosedResource struct {
+	Resource string `json:"resource"`
+	Reason   string `json:"reason"`
+}
+
+// An UnappliedResource is a resource, or a part of one, whose newest version
+// could not be applied.
+type UnappliedResource struct {
+	Resource string // formatted as in [FailClosedResource]
+	Reason   string
+	// UsesLastGood is true if the last good version serves instead. Otherwise
+	// the part fails closed.
+	UsesLastGood bool
+	// NotifyIstiod is true if the failure should be reported to istiod, because
+	// Envoy would also reject the part or because an earlier version of it
+	// worked.
+	NotifyIstiod bool
+	// TypeURL and Name identify the xDS resource that is or contains the part.
+	TypeURL, Name string
+}
+
+// A Note describes a harmless omission or substitution in a resource.
+type Note struct {
+	Resource string `json:"resource"`
+	Text     string `json:"text"`
+}
+
+// A FieldFinding is an unsupported field in one part of the configuration.
+// [Report.UnsupportedFields] aggregates the findings of all parts.
+type FieldFinding struct {
+	UnsupportedField
+	// TypeURL and Name identify the xDS resource. Part names the filter chain
+	// that contains the field, if any.
+	TypeURL, Name, FilterChainName string
+}
+
+// A resourcePartStatus holds the errors, notes and xDS field usage to report
+// about one listener, filter chain, cluster or endpoint.
+type resourcePartStatus struct {
+	resourceKind, resourceName string // resource kind, such as "Cluster", and name
+	partKind, partName         string // set for a "filter chain" or an "endpoint"
+
+	fieldUsage     []*fieldUsage
+	notes          []string
+	configErr      error // the whole part fails closed
+	routeErr       error // some of its routes fail closed
+	lastGoodReason error // why the last good version is in use
+	notifyIstiod   bool  // report the failure to istiod
+}
+
+func (s resourcePartStatus) String() string {
+	if s.partKind == "" {
+		return s.resourceKind + " " + s.resourceName
+	}
+	return s.resourceKind + " " + s.resourceName + ", " + s.partKind + " " + s.partName
+}
+
+func (s resourcePartStatus) typeURL() string {
+	if s.resourceKind == "Listener" {
+		return TypeListener
+	}
+	return TypeCluster
+}
+
+// hasFaults reports whether the listener, filter chain, cluster or endpoint is
+// not active, or is not applied exactly as configured.
+func (s resourcePartStatus) hasProblems() bool {
+	return s.configErr != nil || s.routeErr != nil || s.lastGoodReason != nil || len(s.notes) > 0 ||
+		slices.ContainsFunc(s.fieldUsage, func(t *fieldUsage) bool {
+			return slices.ContainsFunc(t.unsupported, func(f unsupportedFieldUse) bool {
+				return f.Class == xdsfields.Reported || f.Class == xdsfields.FailClosed
+			})
+		})
+}
+
+// visitPartStatuses calls visit with the status of each part of the last
+// compilation, in a deterministic order. If onlyFaulty is true, it skips
+// clusters and chains that have no faults, without examining them.
+func (c *Compiler) visitPartStatuses(onlyFaulty bool, visit func(resourcePartStatus)) {
+	for _, name := range slices.Sorted(maps.Keys(c.cycles.failedClusters)) {
+		visit(resourcePartStatus{
+			resourceKind: "Cluster", resourceName: name, configErr: c.cycles.failedClusters[name].ConfigErr,
+		})
+	}
+	// The endpoints of a forwarder's cluster need not be usable by themselves.
+	forwarded := map[string]bool{}
+	for _, t := range c.prevListenerTargets {
+		if t.forwarder != nil {
+			forwarded[t.forwarder.cluster.name] = true
+		}
+	}
+	clusters := maps.Keys(c.clusters)
+	if onlyFaulty {
+		clusters = maps.Keys(c.clustersWithProblems)
+	}
+	for _, name := range slices.Sorted(clusters) {
+		c.clusters[name].visitPartStatuses(name, forwarded[name], visit)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
+		c.listeners[name].visitPartStatuses(name, onlyFaulty, visit)
+	}
+}
+
+func (c *compiledCluster) hasProblems() (found bool) {
+	c.visitPartStatuses("", false, func(s resourcePartStatus) { found = found || s.hasProblems() })
+	return found
+}
+
+func (c *compiledCluster) visitPartStatuses(name string, forwarded bool, visit func(resourcePartStatus)) {
+	s := resourcePartStatus{
+		resourceKind: "Cluster", resourceName: name, fieldUsage: c.base.fieldUsage, notes: c.base.notes,
+		configErr: c.result.ConfigErr,
+	}
+	if c.base.lastGood != nil {
+		s.lastGoodReason = c.base.lastGood.reason
+	}
+	visit(s)
+	if c.endpointFieldUsage != nil {
+		visit(resourcePartStatus{
+			resourceKind: "ClusterLoadAssignment", resourceName: c.base.edsName,
+			fieldUsage: []*fieldUsage{c.endpointFieldUsage},
+		})
+	}
+	for _, ep := range c.result.Endpoints {
+		if ep.ConfigErr != nil && !forwarded {
+			visit(resourcePartStatus{
+				resourceKind: "Cluster", resourceName: name, partKind: "endpoint", partName: ep.DisplayName,
+				configErr: ep.ConfigErr,
+			})
+		}
+	}
+}
+
+func (l *compiledListener) visitPartStatuses(name string, onlyFaulty bool, visit func(resourcePartStatus)) {
+	s := resourcePartStatus{
+		resourceKind: "Listener", resourceName: name, fieldUsage: l.fieldUsage, notes: l.notes,
+		configErr:    l.configErr(),
+		notifyIstiod: l.everServed,
+	}
+	if l.forwarder != nil {
+		s.configErr = l.forwarder.err
+	}
+	visit(s)
+	chains := l.chains
+	if onlyFaulty {
+		chains = l.chainsWithProblems
+	}
+	for _, ch := range chains {
+		visit(ch.status(name))
+	}
+}
+
+func (ch *compiledChain) status(listener string) resourcePartStatus {
+	s := resourcePartStatus{
+		resourceKind: "Listener", resourceName: listener, partKind: "filter chain", partName: ch.name,
+		fieldUsage: ch.fieldUsage, notes: ch.notes,
+		configErr: ch.result.ConfigErr, routeErr: ch.routeErr,
+		notifyIstiod: ch.failedValidation || ch.everServed && len(ch.pendingResources) == 0,
+	}
+	if ch.lastGoodRoutes != nil {
+		s.lastGoodReason = ch.lastGoodRoutes.reason
+	}
+	// Waiting is not a fault until it times out.
+	if ch.warming != nil {
+		s.configErr = nil
+	}
+	return s
+}
+
+// Report returns the report for the last compilation. The first call after a
+// compilation examines every part, and the result is cached.
+func (c *Compiler) Report() *Report {
+	if c.report == nil {
+		c.report = c.buildReport(false)
+	}
+	return c.report
+}
+
+// FaultReport is like [Compiler.Report], but omits Counts and inert fields. Its
+// cost is proportional to the number of faults rather than the size of the
+// configuration, so it can be called after every push.
+func (c *Compiler) FaultReport() *Report {
+	if c.faultReport == nil {
+		c.faultReport = c.buildReport(true)
+		c.faultReport.FieldCountsByClass = fieldSupportCounts{}
+		c.faultReport.UnsupportedFields = slices.DeleteFunc(c.faultReport.UnsupportedFields,
+			func(e UnsupportedField) bool {
+				return e.Class == xdsfields.Inert
+			})
+	}
+	return c.faultReport
+}
+
+func (c *Compiler) buildReport(onlyFaulty bool) *Report {
+	r := &Report{}
+	entries := map[*xdsfields.Rule]*UnsupportedField{}
+	c.visitPartStatuses(onlyFaulty, func(s resourcePartStatus) {
+		for _, t := range s.fieldUsage {
+			for class, n := range t.counts {
+				r.FieldCountsByClass[class] += n
+			}
+			for _, f := range t.unsupported {
+				e := entries[f.Rule]
+				if e == nil {
+					e = &UnsupportedField{
+						Path: f.Path, Class: f.Class, Reason: f.Reason, Resource: s.String(),
+						ExampleValue: f.exampleValue,
+					}
+					entries[f.Rule] = e
+				}
+				e.Count += f.count
+			}
+		}
+		if s.configErr != nil {
+			r.FailClosedResources = append(r.FailClosedResources, FailClosedResource{s.String(), s.configErr.Error()})
+		}
+		for i, reason := range [...]error{s.configErr, s.routeErr, s.lastGoodReason} {
+			if reason != nil {
+				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
+					Resource: s.String(), Reason: reason.Error(), UsesLastGood: i == 2, NotifyIstiod: s.notifyIstiod,
+					TypeURL: s.typeURL(), Name: s.resourceName,
+				})
+			}
+		}
+		for _, n := range s.notes {
+			r.Notes = append(r.Notes, Note{s.String(), n})
+		}
+	})
+	for _, e := range entries {
+		r.UnsupportedFields = append(r.UnsupportedFields, *e)
+	}
+	slices.SortFunc(r.UnsupportedFields, func(a, b UnsupportedField) int {
+		return cmp.Or(cmp.Compare(b.Class, a.Class), cmp.Compare(a.Path, b.Path))
+	})
+	return r
+}
+
+// UnsupportedFieldFindings returns the unsupported xDS fields of the last
+// compilation, separately for each resource and filter chain.
+func (c *Compiler) UnsupportedFieldFindings() (out []FieldFinding) {
+	c.visitPartStatuses(false, func(s resourcePartStatus) {
+		for _, f := range sumFieldUsage(s.fieldUsage).unsupported {
+			out = append(out, FieldFinding{
+				UnsupportedField: UnsupportedField{
+					Path: f.Path, Class: f.Class, Reason: f.Reason, Count: f.count, Resource: s.String(),
+					ExampleValue: f.exampleValue,
+				},
+				TypeURL: s.typeURL(), Name: s.resourceName, FilterChainName: s.partName,
+			})
+		}
+	})
+	return out
+}

@@ -1,0 +1,332 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// supportClassCounts holds the number of fields in each support class.
+type fieldSupportCounts [xdsfields.FailClosed + 1]int
+
+// A fieldCounter classifies and counts the fields that are set in xDS messages.
+// It caches the rule of each field. It is not safe for concurrent use.
+type xdsFieldCounter struct {
+	table *xdsfields.Table
+	// rulesByField and rulesByPath cache the rules looked up so far, including
+	// the rules generated for fields that fields.txt does not list.
+	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
+	rulesByPath  map[string]*xdsfields.Rule
+	// internedUsage interns the results that have no unsupported fields, by
+	// their counts.
+	internedUsage map[fieldSupportCounts]*fieldUsage
+}
+
+func newFieldCounter() *xdsFieldCounter {
+	return &xdsFieldCounter{
+		table: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
+		rulesByPath: map[string]*xdsfields.Rule{}, internedUsage: map[fieldSupportCounts]*fieldUsage{},
+	}
+}
+
+// A fieldUsage summarizes the fields that are set in one part of the
+// configuration. It is immutable.
+type fieldUsage struct {
+	counts fieldSupportCounts
+	// unsupported lists the fields that are set but not supported.
+	unsupported []unsupportedFieldUse
+}
+
+// A unsupportedFieldUse records how often an unsupported field is set, and one
+// of its values.
+type unsupportedFieldUse struct {
+	*xdsfields.Rule
+	count        int
+	exampleValue string
+}
+
+// failClosedError returns an error that lists the fields in ts that make their
+// resource fail closed, or nil if there are none. It omits fields whose rule is
+// enforced by other code, such as the route compiler.
+func failClosedError(ts ...*fieldUsage) error {
+	var errs []error
+	for _, t := range ts {
+		first := len(errs)
+		for _, f := range t.unsupported {
+			if f.Class == xdsfields.FailClosed && !f.EnforcedElsewhere {
+				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Reason))
+			}
+		}
+		slices.SortFunc(errs[first:], func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
+	}
+	return errors.Join(errs...)
+}
+
+// sumFieldUsage returns the combined field usage of several parts.
+func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
+	out := &fieldUsage{}
+	found := map[*xdsfields.Rule]int{}
+	for _, t := range ts {
+		for i, n := range t.counts {
+			out.counts[i] += n
+		}
+		for _, f := range t.unsupported {
+			if i, ok := found[f.Rule]; ok {
+				out.unsupported[i].count += f.count
+				continue
+			}
+			found[f.Rule] = len(out.unsupported)
+			out.unsupported = append(out.unsupported, f)
+		}
+	}
+	return out
+}
+
+// countFields returns the usage of the fields that are set in ms. It reuses the
+// extensions that d has already decoded.
+func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsage {
+	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*unsupportedFieldUse{}}
+	for _, m := range ms {
+		w.walkMessage(m.ProtoReflect())
+	}
+	t := &fieldUsage{counts: w.counts}
+	if len(w.unsupported) == 0 { // similar parts often have equal counts
+		if shared := c.internedUsage[t.counts]; shared != nil {
+			return shared
+		}
+		c.internedUsage[t.counts] = t
+		return t
+	}
+	for _, r := range slices.SortedFunc(maps.Keys(w.unsupported), func(a, b *xdsfields.Rule) int {
+		return cmp.Compare(a.Path, b.Path)
+	}) {
+		t.unsupported = append(t.unsupported, *w.unsupported[r])
+	}
+	return t
+}
+
+// A fieldWalker holds the state of one [fieldCounter.countFields] call.
+type xdsFieldWalker struct {
+	*xdsFieldCounter
+	decoder     *anyDecoder
+	counts      fieldSupportCounts
+	unsupported map[*xdsfields.Rule]*unsupportedFieldUse
+}
+
+func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
+	w.counts[r.Class]++
+	if r.Class == xdsfields.Supported {
+		return
+	}
+	f := w.unsupported[r]
+	if f == nil {
+		f = &unsupportedFieldUse{Rule: r, exampleValue: example()}
+		w.unsupported[r] = f
+	}
+	f.count++
+}
+
+// ruleForField returns the fields.txt rule for fd.
+func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
+	r := c.rulesByField[fd]
+	if r == nil {
+		r = c.table.RuleForField(fd)
+		c.rulesByField[fd] = r
+	}
+	return r
+}
+
+// ruleForPath returns the fields.txt rule for a path that has no field
+// descriptor, such as a member of a TypedStruct.
+func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.Rule {
+	if r := c.table.Rules[path]; r != nil {
+		return r
+	}
+	r := c.rulesByPath[path]
+	if r == nil {
+		r = c.table.UnlistedRule(message, path)
+		c.rulesByPath[path] = r
+	}
+	return r
+}
+
+func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
+	name := m.Descriptor().FullName()
+	switch x := m.Interface().(type) {
+	case *anypb.Any:
+		w.walkAny(x)
+		return
+	case *structpb.Struct, *structpb.Value, *structpb.ListValue:
+		return
+	}
+	if m.Descriptor().ParentFile().Package() == "google.protobuf" {
+		return // well-known types count as values
+	}
+	if u := m.GetUnknown(); len(u) > 0 {
+		w.recordField(w.ruleForPath(string(name)+".(fields of a newer API)", name), func() string {
+			return fmt.Sprintf("%d bytes", len(u))
+		})
+	}
+	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		r := w.ruleForField(fd)
+		if len(r.ValueRules) > 0 {
+			value := formatScalar(fd, v)
+			if fd.IsList() {
+				value = repeatedFieldRuleLabel(m.Interface())
+			}
+			if x := r.ValueRules[value]; x != nil {
+				r = x
+			}
+		}
+		w.recordField(r, func() string { return formatExampleValue(fd, v) })
+		if r.Class == xdsfields.Supported && !r.CoversSubfields {
+			w.walkField(fd, v)
+		}
+		return true
+	})
+}
+
+// walkField counts the fields of the messages that the field fd contains.
+func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.Value) {
+	switch {
+	case fd.IsMap():
+		if fd.MapValue().Message() != nil {
+			v.Map().Range(func(_ protoreflect.MapKey, x protoreflect.Value) bool {
+				w.walkMessage(x.Message())
+				return true
+			})
+		}
+	case fd.Message() == nil:
+	case fd.IsList():
+		for i := range v.List().Len() {
+			w.walkMessage(v.List().Get(i).Message())
+		}
+	default:
+		w.walkMessage(v.Message())
+	}
+}
+
+// walkAny counts the fields of the extension in a. An extension whose type is
+// not linked in is counted once, under its type name.
+func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
+	if w.decoder.skippedInFieldCount[a] {
+		return
+	}
+	e, err := w.decoder.unpack(a)
+	if err != nil { // reported when the extension is compiled
+		return
+	}
+	if r := w.table.TypeRules[e.Type]; r != nil {
+		w.recordField(r, func() string { return "{…}" })
+		return
+	}
+	if s, ok := e.Message.(*structpb.Struct); ok && e.Type != "google.protobuf.Struct" {
+		for key, v := range s.GetFields() {
+			w.recordField(w.ruleForPath("struct:"+e.Type+"."+key, protoreflect.FullName(e.Type)),
+				func() string { return v.String() })
+		}
+		return
+	}
+	if e.Message == nil {
+		w.recordField(w.ruleForPath(e.Type, protoreflect.FullName(e.Type)), func() string { return "" })
+		return
+	}
+	w.walkMessage(e.Message.ProtoReflect())
+}
+
+// perConnectionVariant is the value that fields.txt uses for a header list in
+// which some value differs for each connection.
+const perConnectionRuleLabel = "(per connection)"
+
+// repeatedFieldVariant returns the label, such as "(per connection)", that
+// selects a special rule in the field support table (fields.txt) for a repeated
+// field of m. It returns "" if the field's default rule applies.
+func repeatedFieldRuleLabel(m proto.Message) string {
+	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
+	if !ok {
+		return ""
+	}
+	for _, h := range t.GetHeadersToAdd() {
+		f, err := parseFormatString(h.GetHeader().GetValue())
+		if err == nil && f.isPerConnection() { // a parse error already fails the listener
+			return perConnectionRuleLabel
+		}
+	}
+	return ""
+}
+
+// formatScalar formats v as fields.txt writes values. It returns "" if v is not
+// a scalar.
+func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	if fd.IsList() || fd.IsMap() {
+		return ""
+	}
+	switch fd.Kind() {
+	case protoreflect.EnumKind:
+		if ev := fd.Enum().Values().ByNumber(v.Enum()); ev != nil {
+			return string(ev.Name())
+		}
+		return strconv.Itoa(int(v.Enum()))
+	case protoreflect.MessageKind, protoreflect.GroupKind:
+		m := v.Message()
+		if d, ok := m.Interface().(*durationpb.Duration); ok {
+			return d.AsDuration().String()
+		}
+		if fd.Message().ParentFile().Package() == "google.protobuf" {
+			if x := m.Descriptor().Fields().ByName("value"); x != nil && x.Message() == nil &&
+				x.Kind() != protoreflect.BytesKind {
+				return m.Get(x).String()
+			}
+		}
+		return ""
+	case protoreflect.BytesKind:
+		return ""
+	default:
+		return v.String()
+	}
+}
+
+// maxExampleLen limits the length, in bytes, of an example value in a report.
+const maxExampleLen = 60
+
+// formatExampleValue formats v as an example value for the report. It hides
+// strings in messages that may carry secrets: TLS material, Wasm environments,
+// data sources and added headers.
+func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	if fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind {
+		m := strings.ToLower(string(fd.ContainingMessage().FullName()))
+		for _, s := range []string{"tls", "secret", "wasm", "datasource", "header", "credential", "password"} {
+			if strings.Contains(m, s) {
+				return "…"
+			}
+		}
+	}
+	s := formatScalar(fd, v)
+	if s == "" {
+		switch {
+		case fd.IsMap():
+			return fmt.Sprintf("%d entries", v.Map().Len())
+		case fd.IsList():
+			return fmt.Sprintf("%d entries", v.List().Len())
+		}
+		return "{…}"
+	}
+	if len(s) > maxExampleLen {
+		s = s[:maxExampleLen] + "…"
+	}
+	return s
+}

@@ -1,0 +1,383 @@
+package exchange
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// simpleFilters maps the names that scenarios use to the test filters without
+// an argument.
+var simpleFilters = map[string]filter.HTTP{
+	"upper":        upperCaseFilter{},           // converts bodies to upper case
+	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
+	"dislikes bad": failingResponseBodyFilter{}, // fails on a response body with "bad"
+	"fails bad":    failingRequestBodyFilter{},  // fails on a request body with "bad"
+	"counts":       bodySizeFilter{},            // adds the body size as a trailer
+	"relays":       bodyPassthroughFilter{},     // takes both bodies and returns them
+	"signs":        bodySuffixFilter{},          // appends a suffix to both bodies
+	"replaces":     bodyReplacer{},              // sets both bodies to "other"
+	"answers":      responseReplacer{},          // replaces the response with a reply
+	// This filter reads both bodies on a separate goroutine, and emits each
+	// chunk when the next arrives.
+	"detours": bodyDelayingFilter{},
+}
+
+// filterFactories maps the names that scenarios use to constructors of the test
+// filters that accept an argument.
+var filterFactories = map[string]func(string) filter.HTTP{
+	// This filter reads up to v bytes of both bodies and reports them in a
+	// header.
+	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} },
+	"sets": func(v string) filter.HTTP { // sets the request header NAME:VALUE
+		name, value, _ := strings.Cut(v, ":")
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Request.Fields.SetName(name, value)
+			return filter.Continue
+		})
+	},
+	"waits": func(v string) filter.HTTP { // abandons the request if it is aborted
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			if !x.Wait(mustParseDuration(v)) {
+				return filter.Abandon
+			}
+			return filter.Continue
+		})
+	},
+	"holds": func(v string) filter.HTTP { // reserves v bytes or replies with 503
+		n, _ := strconv.Atoi(v)
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			if !x.HoldMemory(n) {
+				return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room"})
+			}
+			return filter.Continue
+		})
+	},
+	"leads": func(v string) filter.HTTP { // reroutes by setting the header "to"
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			before, cluster := x.Route()
+			x.Request.Fields.SetName("to", v)
+			x.ClearRoute()
+			after, now := x.Route()
+			x.Request.Fields.SetName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
+			return filter.Continue
+		})
+	},
+	"gives-up": func(string) filter.HTTP {
+		return requestFilterFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
+	},
+	"denies": func(v string) filter.HTTP { // v is the response code details
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v})
+		})
+	},
+	"takes-once": func(string) filter.HTTP { // simulates a single-use token
+		var used atomic.Bool
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			if used.Swap(true) {
+				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, Details: "used_up"})
+			}
+			return filter.Continue
+		})
+	},
+	// This filter requires the header NAME:VALUE and then overwrites its value.
+	"wants": func(v string) filter.HTTP {
+		name, value, _ := strings.Cut(v, ":")
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			if got, _ := x.Request.Get(name); got != value {
+				return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: "not_wanted"})
+			}
+			x.Request.Fields.SetName(name, "seen")
+			return filter.Continue
+		})
+	},
+	// This filter denies by policy, or because the authorization service is
+	// "down".
+	"forbids": func(v string) filter.HTTP {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
+			return x.Reply(filter.Reply{
+				Status: http.StatusForbidden, Details: v,
+				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
+			})
+		})
+	},
+	"allows": func(string) filter.HTTP {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
+			return filter.Continue
+		})
+	},
+	"reports": func(string) filter.HTTP { return finishMarkingFilter{} },
+	"looks": func(string) filter.HTTP { // replies with the route and trailers
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			route, cluster := x.Route()
+			return x.Reply(filter.Reply{Status: http.StatusOK,
+				Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
+					route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatFields(x.Trailer())))})
+		})
+	},
+	"stands-by": func(v string) filter.HTTP { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
+	"limits":    func(string) filter.HTTP { return alwaysRateLimitFilter{} },
+	"interrupts": func(v string) filter.HTTP { // calls Interrupt after the duration v
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			t := time.AfterFunc(mustParseDuration(v), x.Interrupt)
+			x.OnEnd(func() { t.Stop() })
+			return filter.Continue
+		})
+	},
+	"sleeps": func(v string) filter.HTTP { // blocks even if the request is aborted
+		return requestFilterFunc(func(*filter.Exchange) filter.Action {
+			time.Sleep(mustParseDuration(v))
+			return filter.Continue
+		})
+	},
+	"remembers": func(string) filter.HTTP { // stores client data in all filter storage
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Metadata.SetString("token", "sub", "ann")
+			x.State.Set("user", "ann", filter.NotShared)
+			x.SetLocal("test", "ann")
+			return filter.Continue
+		})
+	},
+	// panics if a body contains v.
+	"panics": func(v string) filter.HTTP { return panickingFilter{triggerText: v} },
+}
+
+// A replyObserver adds a header to the local replies of requests that did not
+// reach it, or replaces those replies.
+type localReplyObserverFilter struct{ replacesReply bool }
+
+func (localReplyObserverFilter) Name() string                           { return "test" }
+func (localReplyObserverFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (b localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
+	if b.replacesReply {
+		x.Reply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
+		return
+	}
+	x.Response.Fields.Append("x-stood-by", "yes")
+}
+
+type requestFilterFunc func(*filter.Exchange) filter.Action
+
+func (requestFilterFunc) Name() string                               { return "test" }
+func (f requestFilterFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
+
+type panickingFilter struct {
+	testFilterBase
+	triggerText string
+}
+
+func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (f panickingFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if bytes.Contains(p, []byte(f.triggerText)) {
+		panic("a mistake")
+	}
+	return p, nil
+}
+
+type testFilterBase struct{}
+
+func (testFilterBase) Name() string { return "test" }
+
+type upperCaseFilter struct{ testFilterBase }
+
+func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (f upperCaseFilter) Response(x *filter.Exchange) { x.AddBodyFilter(f) }
+func (upperCaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	return bytes.ToUpper(p), nil
+}
+
+type bodyReadingFilter struct {
+	testFilterBase
+	limit int
+}
+
+func (f bodyReadingFilter) readAndReport(x *filter.Exchange, h *header.Fields) bool {
+	body, all, err := x.ReadBody(f.limit)
+	h.Append("x-filter", fmt.Sprintf("%q,%v", abbreviateRepeatedChars(string(body)), all))
+	return err == nil
+}
+
+func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
+	if !f.readAndReport(x, &x.Request.Fields) {
+		return filter.Abandon
+	}
+	return filter.Continue
+}
+func (f bodyReadingFilter) Response(x *filter.Exchange) { f.readAndReport(x, &x.Response.Fields) }
+
+type requestBodyRejecter struct{ testFilterBase }
+
+func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if bytes.Contains(p, []byte("bad")) {
+		return nil, &filter.Reply{Status: http.StatusUnprocessableEntity, Body: "it is bad", Details: "bad_body"}
+	}
+	return p, nil
+}
+
+type bodySuffixFilter struct{ testFilterBase }
+
+func (f bodySuffixFilter) Request(x *filter.Exchange) filter.Action {
+	x.Request.Fields.Del(header.ContentLength)
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (f bodySuffixFilter) Response(x *filter.Exchange) {
+	x.Response.Fields.Del(header.ContentLength)
+	x.AddBodyFilter(f)
+}
+func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if trailers != nil {
+		return append(bytes.Clone(p), " signed"...), nil
+	}
+	return p, nil
+}
+
+type bodyReplacer struct{ testFilterBase }
+
+func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
+	x.Request.Fields.Del(header.ContentLength)
+	x.SetBody([]byte("other"))
+	return filter.Continue
+}
+func (f bodyReplacer) Response(x *filter.Exchange) {
+	x.Response.Fields.Del(header.ContentLength)
+	x.SetBody([]byte("other"))
+}
+
+type responseReplacer struct{ testFilterBase }
+
+func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (responseReplacer) Response(x *filter.Exchange) {
+	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", Details: "no_coffee"})
+}
+
+type bodyDelayingFilter struct{ testFilterBase }
+
+func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.Action {
+	f.delayBody(x, &x.Request.Fields)
+	return filter.Continue
+}
+func (f bodyDelayingFilter) Response(x *filter.Exchange) { f.delayBody(x, &x.Response.Fields) }
+func (bodyDelayingFilter) delayBody(x *filter.Exchange, h *header.Fields) {
+	h.Del(header.ContentLength)
+	from := x.TakeBody()
+	if from == nil {
+		return
+	}
+	r, w := io.Pipe()
+	go func() {
+		late, buf := "", make([]byte, 4)
+		for {
+			n, err := from.Read(buf)
+			if _, gone := io.WriteString(w, late); gone != nil {
+				return
+			}
+			late = string(buf[:n]) + "."
+			if err == io.EOF {
+				late = "!"
+				_, _ = io.WriteString(w, late)
+			}
+			if err != nil {
+				_ = w.CloseWithError(err)
+				return
+			}
+		}
+	}()
+	x.SetBodySource(pipeSource{r})
+}
+
+// A pipeSource adapts the read end of a pipe to [filter.BodySource].
+type pipeSource struct{ *io.PipeReader }
+
+func (pipeSource) Buffered() (int, bool)   { return 0, false }
+func (pipeSource) Trailer() *header.Fields { return nil }
+func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
+
+// alwaysRateLimitFilter is a filter that rejects every request with a 429.
+type alwaysRateLimitFilter struct{ testFilterBase }
+
+func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
+	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
+}
+
+type failingResponseBodyFilter struct{ testFilterBase }
+
+func (failingResponseBodyFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (failingResponseBodyFilter) Response(x *filter.Exchange) {
+	x.AddBodyFilter(failingRequestBodyFilter{})
+}
+
+type failingRequestBodyFilter struct{ testFilterBase }
+
+func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (failingRequestBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if bytes.Contains(p, []byte("bad")) || trailers != nil && trailers.Len() > 0 && trailers.At(0).Name == "bad" {
+		return nil, errors.New("it cannot go on")
+	}
+	return p, nil
+}
+
+type bodySizeFilter struct{ testFilterBase }
+
+func (bodySizeFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(new(byteCounter))
+	return filter.Continue
+}
+func (bodySizeFilter) Response(x *filter.Exchange) { x.AddBodyFilter(new(byteCounter)) }
+
+type byteCounter int
+
+func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if len(p) > maxFilterChunkBytes {
+		return nil, errors.New("a piece is longer than filters are promised")
+	}
+	if *c += byteCounter(len(p)); trailers != nil {
+		trailers.Append("count", strconv.Itoa(int(*c)))
+	}
+	return p, nil
+}
+
+type bodyPassthroughFilter struct{ testFilterBase }
+
+func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.Action {
+	f.Response(x)
+	return filter.Continue
+}
+func (bodyPassthroughFilter) Response(x *filter.Exchange) {
+	if from := x.TakeBody(); from != nil {
+		x.SetBodySource(from)
+	}
+}
+
+// finishMarkingFilter is a [filter.Finisher] that appends a marker to the
+// response code details.
+type finishMarkingFilter struct{ testFilterBase }
+
+func (finishMarkingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (finishMarkingFilter) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }

@@ -1,0 +1,194 @@
+package exchange
+
+import (
+	"net/http"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// After a push, package recheck decides whether a request is kept, drained or
+// denied. This file applies the result:
+//
+//   - A denied request that has not been sent upstream gets a 403.
+//   - A denied WebSocket, or a denied request whose response has begun, is
+//     reset immediately.
+//   - Any other request that is not kept may complete. It is reset if it is
+//     still in flight after the drain time. It never receives a different
+//     response, because the upstream may already have acted on it.
+
+// recheckState holds the state that is needed only to check an in-flight
+// request against a new configuration. It is allocated separately to keep the
+// exchange's frequently used fields in few cache lines.
+type recheckState struct {
+	chainResolver    ChainResolver // nil if the request is never rechecked
+	sharedConn       *filter.Conn  // the original of exchange.connCopy
+	requestSnapshots recheck.RequestSnapshots
+	// responseStarted is set just before the headers of a response with a body
+	// are sent to the client.
+	responseStarted atomic.Bool
+
+	// The following fields are guarded by deadlines.mu.
+
+	checkedChain *compiled.Chain // the chain that result applies to
+	result       recheck.Result
+	denial       *filter.Denial // the latest denial, for the response and the log
+	drainTimer   recheck.DrainTimer
+}
+
+// Recheck applies the active configuration to all requests that have an
+// upstream stream. Other requests recheck themselves before their next attempt.
+// Recheck does not wait for the network.
+func (env *Env) Recheck() {
+	for _, e := range env.exchangePool.liveExchanges() {
+		if generation, chains := e.identifyCurrentRequest(); chains != nil {
+			chain, tunnel := chains.Current()
+			e.recheck(generation, chain, tunnel, true)
+		}
+	}
+}
+
+// identifyCurrentRequest returns the generation number and the chain resolver
+// of the request that is currently using the pooled exchange e. The resolver is
+// nil if no request with an upstream stream is using e.
+func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainResolver) {
+	d := &e.deadlines
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.upstream == nil || e.chainResolver == nil {
+		return 0, nil
+	}
+	// The next request that uses e gets a new generation.
+	d.hasTimers = true
+	return d.generation, e.chainResolver
+}
+
+// recheckBeforeAttempt applies a push that happened while the request had no
+// upstream stream. It returns the end reason if the request must not be sent,
+// and nil otherwise.
+func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
+	generation, _ := e.identifyCurrentRequest()
+	e.recheck(generation, chain, tunnel, e.wasSentUpstream())
+	return e.expiredReason()
+}
+
+// wasSent reports whether an attempt has sent the request upstream.
+func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent > 0 }
+
+// recheck checks the in-flight request with the given generation number against
+// a new filter chain, and applies the result. The argument tunnel is the
+// recheck result for the tunnel that carries the request. The argument sent is
+// true if the upstream may have received the request.
+func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
+	d := &e.deadlines
+	d.mu.Lock()
+	if d.upstream == nil || d.generation != generation {
+		d.mu.Unlock()
+		return
+	}
+	result := tunnel.MoreSevere(e.recheckResultLocked(chain))
+	resetNow := result.Action == recheck.Deny && (!sent || e.requestSnapshots.IsUpgrade() || e.responseStarted.Load())
+	if !e.lease.DialGeneration().AllowsLongLivedStreams() {
+		// The upstream now requires stricter TLS than this connection has.
+		result = result.MoreSevere(recheck.Result{Action: recheck.Drain})
+		resetNow = resetNow || e.requestSnapshots.IsUpgrade()
+	}
+	e.denial = result.Denial
+	switch {
+	case resetNow:
+		d.expired = configChanged
+		d.abortAndUnlock() // It unlocks d.mu.
+		return
+	case result.Action == recheck.Keep:
+		e.drainTimer.Stop()
+	default:
+		e.drainTimer.Start(e.env.DrainTime, func() { d.expire(generation, configChanged) })
+	}
+	d.mu.Unlock()
+}
+
+// recheckResultLocked compares the given filter chain with the chain that
+// admitted the request, and returns the effect on the request.
+func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
+	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
+		return recheck.Result{Action: recheck.Drain}
+	}
+	if chain != e.checkedChain {
+		e.checkedChain = chain
+		e.result = recheck.CheckRequest(e.http.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
+			recheck.FixedAttributes{
+				Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
+				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
+			})
+	}
+	return e.result
+}
+
+// recordConfigChange records why a push ended the request. It returns the
+// denial, or nil if no policy denied the request.
+func (e *exchange) recordConfigChange() *filter.Denial {
+	e.deadlines.mu.Lock()
+	denial := e.denial
+	e.deadlines.mu.Unlock()
+	if denial == nil {
+		e.recordFlagAndDetails(configChanged.responseFlag, configChanged.responseCodeDetails)
+		t := e.ensureRarelyUsedState()
+		t.cause, t.expiredTimeout = configChanged.cause, configChanged
+		return nil
+	}
+	e.recordFlagAndDetails(denial.Flag, denial.Details)
+	e.rec.Authz = denial.Authz
+	return denial
+}
+
+// abortForConfigChange ends a request that a push stopped before its response
+// began. A denied request that was never sent upstream gets a 403, and any
+// other request is reset.
+func (e *exchange) abortForConfigChange() {
+	if denial := e.recordConfigChange(); denial != nil && !e.wasSentUpstream() {
+		e.sendLocalReply(filter.Reply{
+			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details,
+		})
+		return
+	}
+	e.downstream.Reset(message.InternalError)
+}
+
+// A TunnelAdmission holds the state that a tunnel needs to check the CONNECT
+// request that opened it against a new configuration. It is not safe for
+// concurrent use.
+type TunnelAdmission struct {
+	// ChainResolver finds the chain that would serve the CONNECT request now.
+	ChainResolver ChainResolver
+	// Conn is the HBONE connection. Other tunnels may share it.
+	Conn *filter.Conn
+	// NetworkPlan describes the network filters that Conn has passed.
+	NetworkPlan *recheck.FilterPlan
+
+	httpFilterPlan   *recheck.FilterPlan
+	requestSnapshots *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
+}
+
+// tunnelAdmission returns the state needed to check the current CONNECT request
+// against later configurations. The result stays valid after e is reused.
+func (e *exchange) tunnelAdmission() *TunnelAdmission {
+	a := &TunnelAdmission{
+		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
+		httpFilterPlan:   e.http.RecheckPlan,
+		requestSnapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.requestSnapshots),
+	}
+	if a.Conn == &e.connCopy {
+		a.Conn = e.sharedConn
+	}
+	return a
+}
+
+// Recheck compares the HTTP filters of h with those that admitted the CONNECT
+// request.
+func (a *TunnelAdmission) Recheck(h *compiled.HTTPManager) recheck.Result {
+	return recheck.CheckRequest(a.httpFilterPlan, h.RecheckPlan, a.requestSnapshots,
+		recheck.FixedAttributes{Conn: a.Conn})
+}

@@ -1,0 +1,491 @@
+package exchange
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// This file decides the outcome of a request: the status of the local reply,
+// the response flag and details for access logs, the cause for the failure log,
+// and whether the request is retried first.
+
+// An endReason describes one way in which a request or an attempt can end
+// without a complete upstream response. Filters supply their own replies when
+// they deny a request. A nil *endReason means that nothing has failed.
+type endReason struct {
+	status              int
+	responseFlag        telemetry.Flag
+	responseCodeDetails string
+	replyBody           string         // body of the local reply
+	cause               failures.Cause // for the failure log
+	// explanation is added to the failure log. For a timeout, it is the name of
+	// the setting.
+	explanation string
+	class       endReasonClass
+	retryOn     route.RetryOn // retry conditions that match this reason
+}
+
+// endReasonClass is a bit set of the properties of an [endReason].
+type endReasonClass uint8
+
+const (
+	classTimeout       endReasonClass = 1 << iota // a timer ended the request or attempt
+	classPerTryTimeout                            // a per-try timeout; a retry may follow
+	classStreamLevel                              // a timeout of the whole stream
+	classEndpoint                                 // attributable to the attempt's endpoint
+)
+
+// retryOnAnyReset holds the retry conditions that match every attempt that ends
+// without a response (Envoy: wouldRetryFromReset).
+const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
+
+// This table lists all end reasons. The status, response flag and response code
+// details match Envoy's, except for config_refused and filter_error, which
+// Envoy does not have.
+//
+// Details of "{}" are built from the reset reason in the next column; see
+// endReason.resetReply. A status of 0 is supplied by the configuration. A
+// status of 408 becomes 504 if the request has been fully received.
+var (
+	// Timeouts.
+	perTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
+		failures.TryTimeout, "perTryTimeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
+	perTryIdleTimeout = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout",
+		failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTryTimeout, retryOnAnyReset)
+	routeTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
+		failures.RouteTimeout, "timeout", classTimeout, 0)
+	streamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
+		"stream_idle_timeout", classTimeout|classStreamLevel, 0)
+	maxStreamDuration = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout",
+		failures.DurationLimit, "max_stream_duration", classTimeout|classStreamLevel, 0)
+	upstreamMaxStreamDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
+		"upstream max stream duration reached", failures.DurationLimit, "max_stream_duration",
+		classTimeout|classStreamLevel, 0)
+	requestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
+		"request_timeout", classTimeout|classStreamLevel, 0)
+	// filterTimeout means that a filter called Interrupt.
+	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout,
+		"a timeout set by an extension", classTimeout|classStreamLevel, 0)
+
+	// configChanged means that a push ended the request. See recheck.go.
+	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
+		recheck.DrainSettingName, 0, 0)
+
+	// Failures of an attempt before the response headers arrive. The client
+	// receives the reply only if there is no retry.
+	connectFailure = newEndReason(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "",
+		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	connectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
+		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	refusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
+		classEndpoint, retryOnAnyReset|route.RetryRefusedStream)
+	remoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint,
+		retryOnAnyReset)
+	localReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint,
+		retryOnAnyReset)
+	connTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
+		classEndpoint, retryOnAnyReset)
+	protocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
+		retryOnAnyReset)
+	unsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
+	// retriableResponse means that the retry policy matches the upstream
+	// response. Such a response reaches the client only if no retry is allowed.
+	retriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
+	// downstreamAborted means that the client disconnected or sent an invalid
+	// body. The endpoint is not at fault.
+	downstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
+
+	// Failures that prevent an attempt from starting.
+	noHealthyUpstream = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream",
+		failures.NoEndpoints, "", 0, 0)
+	dnsOverflow = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow",
+		failures.NameNotFound, "", 0, 0)
+	dnsFailure = newEndReason(503, "DF", "dns_resolution_failure", "DNS resolution failure",
+		failures.NameNotFound, "", 0, 0)
+	poolOverflow              = newEndReason(503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0)
+	unconditionalDropOverload = newEndReason(503, "UDO", "unconditional_drop_overload", "unconditional drop overload",
+		failures.Dropped, "", 0, 0)
+	dropOverload = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
+
+	// The request has no destination to be forwarded to.
+	noRoute   = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
+	noCluster = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
+	noService = newEndReason(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "",
+		failures.NoService, "", 0, 0)
+	redirectResponse  = newEndReason(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
+	directResponse    = newEndReason(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
+	unsupportedConfig = newEndReason(500, "NFCF", "config_refused",
+		"the waypoint does not support the configuration for this request; see its log and /census",
+		failures.RefusedConfig, "", 0, 0)
+
+	// The request is rejected.
+	requestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout",
+		failures.SlowClient, "", 0, 0)
+	missingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
+		"the Host header is missing", 0, 0)
+	badAuthority = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest,
+		"the authority is not a valid host[:port]", 0, 0)
+	missingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
+		"the path is missing", 0, 0)
+	relativePath = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest,
+		"the path does not start with /", 0, 0)
+	badPath = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest,
+		"the path contains invalid characters or escaped slashes", 0, 0)
+	escapedSlashRedirect = newEndReason(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
+	upgradeRejected      = newEndReason(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
+	noClientIP           = newEndReason(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
+		"the header with the client's address is missing or invalid", 0, 0)
+	strictHeaderCheckFailed = newEndReason(400, "IH", "request_headers_failed_strict_check", "",
+		failures.BadRequest, "", 0, 0)
+	overloaded  = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
+	filterError = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
+
+	// The client aborted the request, so no response is sent.
+	clientReset        = newEndReason(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
+	clientDisconnected = newEndReason(0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0)
+)
+
+// allEndReasons lists every end reason that newEndReason has created.
+var allEndReasons []*endReason
+
+// newEndReason creates an end reason and adds it to allEndReasons. flag is the
+// short name of a response flag, such as "UT".
+func newEndReason(
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind endReasonClass,
+	retry route.RetryOn,
+) *endReason {
+	f, err := telemetry.ParseFlag(flag)
+	if err != nil && flag != "" {
+		panic(err)
+	}
+	k := &endReason{status, f, details, text, cause, explanation, kind, retry}
+	allEndReasons = append(allEndReasons, k)
+	return k
+}
+
+func (k *endReason) hasClass(class endReasonClass) bool { return k != nil && k.class&class != 0 }
+
+// reply returns the local reply that the client receives when its request ends
+// for the reason k.
+func (k *endReason) reply() filter.Reply {
+	if k.responseCodeDetails == "{}" {
+		return k.resetReply("", false)
+	}
+	a := filter.Reply{
+		Status: k.status, Flag: k.responseFlag, Details: k.responseCodeDetails, Body: k.replyBody, Cause: k.cause,
+	}
+	if !k.hasClass(classTimeout) {
+		a.Reason = k.explanation
+	}
+	return a
+}
+
+// replyWithReason is like reply, but sets the explanation for the failure log
+// to reason.
+func (k *endReason) replyWithReason(reason string) filter.Reply {
+	r := k.reply()
+	r.Reason = reason
+	return r
+}
+
+// resetReply returns the local reply for an attempt that was reset. transport
+// is the connection's error, or "". retried is true if there were earlier
+// attempts.
+func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
+	reported, details := "reset reason: ", k.replyBody
+	if retried {
+		reported = "retried and the latest reset reason: "
+	}
+	if transport != "" {
+		details += "|" + transport
+	}
+	return filter.Reply{
+		Status: k.status, Flag: k.responseFlag, Cause: k.cause, Details: resetDetails("before", details),
+		Body: "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
+	}
+}
+
+// lateResetDetails returns the response code details for an attempt that was
+// reset after its response had started.
+func (k *endReason) lateResetDetails() string {
+	if k.responseCodeDetails != "{}" {
+		return k.responseCodeDetails
+	}
+	return resetDetails("after", k.replyBody)
+}
+
+func resetDetails(when, reason string) string {
+	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
+}
+
+// malformedReply counts a request whose headers or body violate the protocol,
+// and returns its local reply. m is the codec's error.
+func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
+	e.env.Stats.Malformed.Add(1)
+	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
+		Flag:  telemetry.FlagDownstreamProtocolError,
+		Cause: failures.BadRequest, Reason: m.Reason}
+	if m.Status == http.StatusNotFound {
+		r.Body = ""
+	}
+	// Envoy detects this in its connection manager, not in its codec.
+	if m.Details == missingHost.responseCodeDetails {
+		r.Body, r.Flag = "", telemetry.FlagNone
+	}
+	// The headers are valid, but there is no memory for them.
+	if m.Status == http.StatusServiceUnavailable {
+		r.Flag, r.Cause = overloaded.responseFlag, failures.Overload
+	}
+	return r
+}
+
+// timeoutReply records the expired timeout k and returns its local reply.
+func (e *exchange) timeoutReply(k *endReason) filter.Reply {
+	e.ensureRarelyUsedState().expiredTimeout = k
+	r := k.reply()
+	if k.hasClass(classStreamLevel) && k != requestTimeout && e.requestDuration() > 0 {
+		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
+	}
+	return r
+}
+
+// An attemptFailure describes an attempt that produced no response for the
+// client.
+type attemptFailure struct {
+	*endReason
+	transportReason string // the connection's error, for logs
+
+	// staleConn is true if a reused connection closed before any byte of the
+	// response arrived.
+	staleConn bool
+	// requestNotSent is true if the connection stopped accepting requests
+	// before the headers were written, so the endpoint received nothing.
+	requestNotSent bool
+	// endpointUnresponsive is true if the endpoint was found to be unresponsive
+	// while the request waited for a connection, and other endpoints exist.
+	endpointUnresponsive bool
+	host                 *cluster.Host // the host that failed to connect or respond
+	err                  error         // the connection or response error
+	poolLimitSetting     string        // the connection pool limit that was hit
+}
+
+// waitForRetry reports whether another attempt follows the failure f. If so, it
+// first waits for the retry policy's backoff.
+//
+// In two cases the request is sent again once without counting as a retry,
+// which Envoy does not do:
+//
+//   - The backend closed a keep-alive connection while the request was in
+//     transit (RFC 9112, 9.3.1), the method is idempotent, and no byte of a
+//     response arrived. Envoy responds with 503.
+//   - The connection stopped accepting requests before the headers were sent.
+//     This applies to all methods. It cannot happen in Envoy, which picks a
+//     connection and writes to it in one step.
+func (e *exchange) waitForRetry(f *attemptFailure) bool {
+	s := &e.retry
+	switch {
+	case f.endReason == retriableResponse: // decided when the response arrived
+	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
+		return false
+	case (f.requestNotSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
+		!s.resentOutsidePolicy:
+		s.resentOutsidePolicy = true
+		e.env.Stats.Retries.Add(1)
+		return true
+	case s.retryOn&f.retryOn == 0 || !e.acquireRetrySlot():
+		return false
+	}
+	e.env.Stats.Retries.Add(1)
+	e.Wait(s.nextBackoff(e.attemptIndex))
+	e.invalidateClock()
+	// The timeout becomes the cause of the failure.
+	if expired := e.expiredReason(); expired != nil {
+		f.endReason = expired
+		return false
+	}
+	return !e.hasClientAborted()
+}
+
+// acquireRetrySlot reports whether the retry policy's limit and the cluster's
+// circuit breaker allow another retry. If so, it takes a circuit breaker slot,
+// which proxyWithRetries releases when that attempt ends.
+func (e *exchange) acquireRetrySlot() bool {
+	s := &e.retry
+	switch {
+	case e.attemptIndex < s.maxRetries && e.cluster.TryBeginRetry():
+		s.holdsRetrySlot = true
+		return true
+	case e.attemptIndex < s.maxRetries:
+		e.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
+	case s.maxRetries > 0:
+		e.rec.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+	}
+	return false
+}
+
+// shouldRetryResponse reports whether the upstream response h is retried. If
+// so, it has acquired a retry slot.
+func (e *exchange) shouldRetryResponse(h *message.Head) bool {
+	s := &e.retry
+	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&
+		e.acquireRetrySlot()
+}
+
+// isRetriableResponse reports whether the response h matches the retry
+// conditions (Envoy: wouldRetryFromHeaders). A gRPC status is considered only
+// if it is in the headers, that is, in a trailers-only response.
+func (s *retryState) isRetriableResponse(h *message.Head) bool {
+	if h.Fields.Has(header.XEnvoyOverloaded) {
+		return false
+	}
+	if h.Fields.Has(header.XEnvoyRateLimited) {
+		return s.retryOn&route.RetryEnvoyRatelimited != 0
+	}
+	st := h.Status
+	switch {
+	case s.retryOn&route.Retry5xx != 0 && st >= 500 && st < 600,
+		s.retryOn&route.RetryGatewayError != 0 && (st == 502 || st == 503 || st == 504),
+		s.retryOn&route.RetryRetriable4xx != 0 && st == http.StatusConflict,
+		s.retryOn&route.RetryRetriableStatusCodes != 0 && slices.Contains(s.policy.Statuses, st):
+		return true
+	}
+	if s.retryOn&route.RetryRetriableHeaders != 0 &&
+		slices.ContainsFunc(s.policy.RetriableHeaders, func(m route.HeaderMatch) bool { return m.Match(h) }) {
+		return true
+	}
+	status := h.Fields.Value(header.GRPCStatus)
+	return status != "" && s.retryOn&retryOnByGRPCStatus[status] != 0
+}
+
+// retryOnByGRPCStatus maps a grpc-status value to the retry condition that
+// matches it.
+var retryOnByGRPCStatus = map[string]route.RetryOn{
+	"1":  route.RetryGRPCCancelled,
+	"4":  route.RetryGRPCDeadlineExceeded,
+	"8":  route.RetryGRPCResourceExhausted,
+	"13": route.RetryGRPCInternal,
+	"14": route.RetryGRPCUnavailable,
+}
+
+func isIdempotent(method string) bool {
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
+		return true
+	}
+	return false
+}
+
+// replyWithFailure sends the local reply for f, the failure of the last
+// attempt.
+func (e *exchange) replyWithFailure(f *attemptFailure) {
+	if e.hasClientAborted() {
+		return // recorded by finish
+	}
+	if r := e.body.errorReply.Load(); r != nil { // the client's fault, not the endpoint's
+		e.sendLocalReply(*r)
+		return
+	}
+	t := e.ensureRarelyUsedState()
+	t.host, t.err, t.poolLimitSetting = f.host, f.err, f.poolLimitSetting
+	t.reusedConnection = f.staleConn && !e.retry.resentOutsidePolicy // two in a row are not a race
+	var r filter.Reply
+	switch {
+	case f.endReason == configChanged:
+		e.abortForConfigChange()
+		return
+	case f.hasClass(classTimeout):
+		r = e.timeoutReply(f.endReason)
+	case f.responseCodeDetails == "{}":
+		r = f.resetReply(f.transportReason, e.attemptIndex > 0)
+	default:
+		r = f.reply()
+	}
+	if f.endReason == poolOverflow {
+		r.Headers = []string{"x-envoy-overloaded", "true"}
+	}
+	e.rec.UpstreamTransportFailureReason = f.transportReason
+	e.sendLocalReply(r)
+}
+
+// abortResponse handles an error in the middle of a response. It records the
+// cause and resets both streams, so that the client can detect that the
+// response is incomplete.
+func (e *exchange) abortResponse(err error) {
+	if e.hasClientAborted() {
+		// A client that requested "Connection: close" disconnects as soon as it
+		// has the last byte, possibly before the proxy has seen the end of the
+		// body. Such a response is complete.
+		if e.sentFullContentLength() {
+			e.phase = phaseComplete
+		}
+		return
+	}
+	switch reason := e.classifyStreamError(err).endReason; {
+	case reason == configChanged:
+		e.recordConfigChange()
+	case !reason.hasClass(classTimeout) && reason != downstreamAborted && e.responseFilters.failedLocally(err):
+		e.recordBodyFilterError(err)
+	default:
+		t := e.ensureRarelyUsedState()
+		t.cause = failures.CutOff
+		if reason.hasClass(classTimeout) {
+			t.cause, t.expiredTimeout = reason.cause, reason
+		}
+		if reason == connTerminated && e.lease.Stream.Version() != message.HTTP2 {
+			reason = protocolError // the HTTP/1.1 body ended prematurely
+		}
+		e.recordFlagAndDetails(reason.responseFlag, reason.lateResetDetails())
+	}
+	e.lease.Stream.Reset(message.Cancel)
+	e.downstream.Reset(message.InternalError)
+}
+
+// recordBodyFilterError records why the response body could not be passed
+// through the filters.
+func (e *exchange) recordBodyFilterError(err error) {
+	r := filterError.replyWithReason("a filter failed to process the response body: " + err.Error())
+	if errors.Is(err, errNoMemory) {
+		r = overloaded.reply()
+	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
+		r = filter.Reply{
+			Flag: reported.Flag, Details: cmp.Or(reported.Details, r.Details), Cause: cmp.Or(reported.Cause, r.Cause),
+			Reason: reported.Reason,
+		}
+	}
+	e.recordFlagAndDetails(r.Flag, r.Details)
+	t := e.ensureRarelyUsedState()
+	t.cause, t.reason = r.Cause, r.Reason
+}
+
+// recordDownstreamReset records that the client reset the request or
+// disconnected before the response was complete.
+func (e *exchange) recordDownstreamReset() {
+	e.env.Stats.DownstreamReset.Add(1)
+	k := clientDisconnected
+	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.Remote &&
+		!reason.ConnLost {
+		k = clientReset
+	}
+	e.recordFlagAndDetails(k.responseFlag, k.responseCodeDetails)
+}
+
+// recordFlagAndDetails adds the response flag to the telemetry record, and sets
+// the response code details unless the argument details is empty.
+func (e *exchange) recordFlagAndDetails(flag telemetry.Flag, details string) {
+	e.rec.Flags.Set(flag)
+	if details != "" {
+		e.rec.ResponseCodeDetails = details
+	}
+}

@@ -1,0 +1,371 @@
+package exchange
+
+import (
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+	"weak"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// An exchange serves one request at a time and is then returned to a pool. The
+// fields that every request uses are declared first, to minimize the number of
+// cache lines that are loaded.
+type exchange struct {
+	requestState
+
+	// The remaining fields keep buffers or locks from one request to the next,
+	// so release resets each of them separately.
+	*recheckState
+	responseFilters *bodyFilterChain // nil until a filter uses a response body
+	attempt
+	x filter.Exchange
+
+	onReset    func(*message.ResetError)
+	connCopy   filter.Conn // see ServeStream
+	readBuffer [1016]byte  // for a slow response body
+}
+
+// requestState holds the per-request fields of an exchange that need no
+// cleanup. A single assignment clears them, so a new field cannot leak into the
+// next request.
+type requestState struct {
+	downstream message.Stream
+	chain      *compiled.Chain
+	http       *compiled.HTTPManager
+
+	phase requestPhase
+	// passedFilters is true once all filters have accepted the request. The
+	// route's response rules then also apply to local replies.
+	passedFilters bool
+	routed        bool // route is set, possibly to nil
+
+	noBody         bool // the request has no body
+	isHEAD         bool // the response must have no body
+	isGRPC         bool // local replies use gRPC
+	noResponseBody bool // the response ends with its headers
+	// hasLoadReport is true if the response headers had the endpoint's load
+	// report, so the trailers are not checked for one.
+	hasLoadReport bool
+	filtersRun    int // filters that have seen the request
+
+	weightedCluster *route.WeightedCluster
+	cold            *rarelyUsedState // nil until it is needed
+
+	span tracing.Span
+	// operation is the span name that a downstream gateway assigned to the
+	// request. It takes precedence over the route's operation name.
+	operation string
+	// responseDuration is the time until the response was complete. It is set
+	// only if the proxy then waited for the client to finish sending.
+	responseDuration time.Duration
+}
+
+// A requestPhase describes how far a request has progressed. It only moves
+// forward.
+type requestPhase uint8
+
+const (
+	// phaseAwaitingResponse lasts until the final response headers are sent. A
+	// retry or a local reply is only possible in this phase.
+	phaseAwaitingResponse requestPhase = iota
+	// phaseSendingResponse means that a failure can only reset the stream.
+	phaseSendingResponse
+	// phaseComplete means that the client has the whole response.
+	phaseComplete
+)
+
+// rarelyUsedState holds the state that few requests need. It is allocated on
+// demand.
+type rarelyUsedState struct {
+	failureInfo             // set if the request fails
+	hashCookies    []string // Set-Cookie values from hash policies
+	localReplyBody string   // held here until a filter accesses it
+	reservedBytes  int64    // reserved by filters from Env.MemoryBudget
+	endCallbacks   []func() // registered by filters with OnEnd
+}
+
+// ensureRarelyUsedState returns the state that few requests need, and allocates
+// it on first use.
+func (e *exchange) ensureRarelyUsedState() *rarelyUsedState {
+	if e.cold == nil {
+		e.cold = new(rarelyUsedState)
+	}
+	return e.cold
+}
+
+// releaseFilterResources calls the filters' OnEnd callbacks and releases the
+// memory that they reserved.
+func (e *exchange) releaseFilterResources() {
+	if e.cold != nil {
+		for _, f := range e.cold.endCallbacks {
+			f()
+		}
+		e.env.MemoryBudget.Release(e.cold.reservedBytes)
+	}
+}
+
+func newExchange() *exchange {
+	e := &exchange{recheckState: new(recheckState)}
+	e.onReset = e.onDownstreamReset
+	e.x.Callbacks, e.body.e = e, e
+	return e
+}
+
+// serveRequest serves one request on the downstream stream down. The caller
+// remains responsible for the connection. The argument chain is the filter
+// chain that the resolver chains returned for the request; the resolver may be
+// nil. If the argument shared is true, other streams also use conn, so filters
+// get a copy of it.
+func (env *Env) serveRequest(
+	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
+) {
+	e := env.exchangePool.get()
+	if e.x.Conn = conn; shared {
+		e.connCopy, e.sharedConn = *conn, conn
+		e.x.Conn = &e.connCopy
+	}
+	e.env, e.downstream, e.chain, e.http, e.chainResolver = env, down, chain, chain.HTTP, chains
+	handler := e.run()
+	// A tunnel may stay open for hours, and must not hold on to its exchange.
+	e.release()
+	if handler != nil {
+		handler.Serve(down.(tunnelCapableStream).Tunnel())
+	}
+}
+
+// run processes the request, from reading its headers to logging its telemetry
+// record. If the request opened a tunnel, run returns the tunnel's handler.
+func (e *exchange) run() (handler TunnelHandler) {
+	end, err := readHeadWithTimeout(e.downstream, &e.req, e.http.RequestHeadersTimeout)
+	if err != nil && !errors.Is(err, errHeadersTimeout) && message.AsMalformed(err) == nil {
+		return nil // the client sent no request
+	}
+	e.env.Stats.Requests.Add(1)
+	active := e.env.Stats.Active.Add(1)
+	e.initRequest(end)
+	defer e.env.Stats.Active.Add(-1)
+	e.downstream.OnReset(e.onReset)
+	e.startStreamTimers(e.http, end)
+	defer e.deadlines.stopStreamTimers()
+	if errors.Is(err, errHeadersTimeout) {
+		e.sendLocalReply(requestHeadersTimeout.reply())
+	} else if err != nil {
+		e.sendLocalReply(e.malformedReply(message.AsMalformed(err)))
+	} else if !e.env.MemoryGate.Admit(active, e.x.Conn.Remote) {
+		e.shedRequest()
+	} else if e.prepareRequest() && e.runRequestFilters() {
+		handler = e.forwardRequest()
+	}
+	e.emitTelemetry()
+	return handler
+}
+
+// initRequest initializes e from the request headers. end is true if the
+// request has no body.
+func (e *exchange) initRequest(end bool) {
+	e.noBody = end
+	e.isGRPC = message.IsGRPC(e.req.Fields.Value(header.ContentType))
+	e.isHEAD = e.req.Method == http.MethodHead
+
+	e.start = time.Now()
+	e.recordRequest()
+	if e.http.Routes != nil {
+		e.x.IgnorePathParameters = e.http.Routes.IgnorePathParameters
+	}
+	e.x.Request, e.x.Response, e.x.Record = &e.req, nil, &e.rec
+	e.body.none = end
+}
+
+// runRequestFilters runs the chain's filters on the request headers. It returns
+// false if a filter has ended the request or the client has disconnected.
+func (e *exchange) runRequestFilters() bool {
+	if err := e.chain.ConfigErr; err != nil {
+		e.failClosed(err)
+		return false
+	}
+	// Filters may block, and the clock is not read until they have all run.
+	e.invalidateClock()
+	e.requestSnapshots.Save(&e.x)
+	for i := range e.http.Filters {
+		f := &e.http.Filters[i]
+		e.filtersRun = i + 1
+		switch f.Request(&e.x) {
+		case filter.Stop:
+			e.sendLocalReply(e.x.TakeReply())
+			return false
+		case filter.Abandon:
+			e.abandonRequest()
+			return false
+		}
+		if f.IsRecheckStage {
+			e.requestSnapshots.Save(&e.x)
+		}
+	}
+	if !e.body.none {
+		// A body filter failed, either now or when a later filter read or
+		// replaced the body.
+		if e.body.recordReadError(e.body.filterBuffered()); e.body.errorReply.Load() != nil {
+			e.abandonRequest()
+			return false
+		}
+	}
+	// The client may have disconnected while a filter was blocked.
+	return !e.hasClientAborted()
+}
+
+// abandonRequest ends a request after a filter has returned [filter.Abandon].
+// Unless the client has disconnected, it sends the local reply for the body
+// error, timeout or lack of memory that caused this.
+func (e *exchange) abandonRequest() {
+	if e.hasClientAborted() {
+		return
+	}
+	if r := e.body.errorReply.Load(); r != nil {
+		e.sendLocalReply(*r)
+		return
+	}
+	switch expired := e.expiredReason(); {
+	case expired.hasClass(classStreamLevel):
+		e.sendLocalReply(e.timeoutReply(expired))
+	case e.body.outOfMemory:
+		e.sendLocalReply(overloaded.reply())
+	default: // the client is about to disconnect
+		e.downstream.Reset(message.InternalError)
+	}
+}
+
+// shedRequest rejects a request with a 503 because there is not enough memory.
+func (e *exchange) shedRequest() {
+	if c, ok := e.downstream.(interface{ CloseForOverload() }); ok {
+		c.CloseForOverload()
+	}
+	e.sendLocalReply(overloaded.reply())
+}
+
+// runResponseFilters runs the filters on the response headers in reverse order.
+// If end is true the response has no body, unless a filter adds one (see
+// noResponseBody). It returns false if a filter replaced the response with a
+// local reply, which is then sent to the client instead.
+func (e *exchange) runResponseFilters(head *message.Head, end bool) bool {
+	e.x.Response, e.noResponseBody = head, end
+	if !e.passedFilters && !e.runLocalReplyObservers() {
+		return false
+	}
+	for i := e.filtersRun - 1; i >= 0; i-- {
+		if r := e.http.Filters[i].Responder; r != nil {
+			if r.Response(&e.x); e.x.HasReply() {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// runLocalReplyObservers passes a local reply to each
+// [filter.LocalReplyObserver] that the request did not reach. It returns false
+// if an observer replaced the reply.
+func (e *exchange) runLocalReplyObservers() bool {
+	if !e.isRoutable() {
+		return true
+	}
+	for i := len(e.http.Filters) - 1; i >= e.filtersRun; i-- {
+		if b, ok := e.http.Filters[i].HTTP.(filter.LocalReplyObserver); ok {
+			if b.OnLocalReply(&e.x); e.x.HasReply() {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// isRoutable reports whether the request headers have been normalized and
+// sanitized, so that they may be matched against routes.
+func (e *exchange) isRoutable() bool { return e.filtersRun > 0 || e.routed }
+
+// release resets e and returns it to the pool. By then no other goroutine may
+// refer to e: the timers have been stopped, the pump has exited, and release
+// unregisters the reset callback.
+func (e *exchange) release() {
+	env := e.env
+	e.releaseFilterResources()
+	e.downstream.OnReset(nil)
+
+	e.attempt.release()
+	e.recheckState.reset()
+	if e.responseFilters != nil {
+		e.responseFilters.release(env.MemoryBudget)
+	}
+	if e.x.Conn == &e.connCopy {
+		e.connCopy, e.sharedConn = filter.Conn{}, nil
+	}
+	e.x.Reset()
+	e.requestState = requestState{}
+	env.exchangePool.free.Put(e)
+}
+
+// reset prepares s for the next request. No recheck can reach it any more,
+// because the request has no upstream stream.
+func (s *recheckState) reset() {
+	s.requestSnapshots.Reset()
+	if s.responseStarted.Load() {
+		s.responseStarted.Store(false)
+	}
+	s.drainTimer.Stop()
+	s.chainResolver, s.checkedChain, s.result, s.denial = nil, nil, recheck.Result{}, nil
+}
+
+// An exchangePool reuses exchanges across requests. It holds a weak pointer to
+// every exchange that it has allocated, so that in-flight requests can be found
+// after a configuration change without registering each request. Exchanges that
+// have been garbage collected are dropped from the list.
+type exchangePool struct {
+	free sync.Pool
+
+	mu                 sync.Mutex
+	allocatedExchanges []weak.Pointer[exchange]
+}
+
+func (x *exchangePool) get() *exchange {
+	if e, ok := x.free.Get().(*exchange); ok {
+		return e
+	}
+	e := newExchange()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if len(x.allocatedExchanges) == cap(x.allocatedExchanges) { // the slice is about to grow
+		x.pruneLocked()
+	}
+	x.allocatedExchanges = append(x.allocatedExchanges, weak.Make(e))
+	return e
+}
+
+// liveExchanges returns all exchanges that have not been garbage collected,
+// both in flight and idle.
+func (x *exchangePool) liveExchanges() []*exchange {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.pruneLocked()
+}
+
+// pruneLocked removes garbage-collected exchanges from x.allocatedExchanges and
+// returns the remaining ones. The caller must hold x.mu.
+func (x *exchangePool) pruneLocked() (all []*exchange) {
+	kept := x.allocatedExchanges[:0]
+	for _, p := range x.allocatedExchanges {
+		if e := p.Value(); e != nil {
+			kept, all = append(kept, p), append(all, e)
+		}
+	}
+	clear(x.allocatedExchanges[len(kept):])
+	x.allocatedExchanges = kept
+	return all
+}

@@ -1,0 +1,477 @@
+package exchange
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// TestDialogues runs the scripts in testdata/dialogues/*.txt. They test the
+// order and timing of events during a request, with the client and the
+// endpoints in tunnels as in a mesh. A section starts with its configuration,
+// as in [TestScenarios]. Each following line is one step, in which WHO is
+// "client", "endpoint" or "copy":
+//
+//	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" announces a body
+//	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request;
+//	                                       "copy" is the endpoint of mirror cluster "m"
+//	WHO sends TEXT                         send a body chunk; x*70000 repeats a character
+//	WHO ends [NAME:VALUE …]                end the body, with trailers
+//	WHO writes TEXT                        send raw bytes; "|" is CRLF
+//	WHO resets [REFUSED_STREAM]            reset the request
+//	WHO closes, WHO breaks                 half-close or reset the connection
+//	tunnels open|refused|DURATION          accept, reject or delay new upstream tunnels
+//	fails heads|bodies|flushes|ends        fail such writes to a client on the HBONE port
+//	wait DURATION                          advance the clock
+//	push [FILTER, …]                       activate a chain with these filters;
+//	                                       "push nothing" removes the chain
+//	push tls                               require TLS to the endpoint
+//	recheck                                recheck in-flight requests
+//	drain                                  start shutting down the proxy
+//	park                                   park idle connections
+//
+// The indented lines are the results of a step, and -update rewrites them. They
+// show the data that each peer received, and the log entries. Endpoints are
+// numbered by connection. "shows record" adds the whole record, and "shows
+// watchers" adds the route metrics, the tap and the failure log. "shows
+// no-endpoint" omits the endpoint's events, which a reset may overtake. The
+// last line lists the counters.
+func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runStepScript) }
+
+func runStepScript(t *testing.T, section string) string {
+	d := &stepScriptRunner{
+		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}),
+		latestPeerByRole: map[string]*scriptedPeer{},
+		connCounts:       map[string]int{},
+	}
+	var out strings.Builder
+	for line := range strings.Lines(section) {
+		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		if word == "" {
+			continue
+		}
+		out.WriteString(line)
+		if word == "#" || d.env == nil && d.applyConfigLine(word, rest) {
+			continue
+		}
+		if d.env == nil {
+			d.startProxy()
+		}
+		before := truncatedElapsed(d.startTime)
+		d.runStep(word, rest)
+		synctest.Wait()
+		out.WriteString(d.formatEvents(before))
+	}
+	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") +
+		d.formatClusterCounters("m", "copy.") + d.formatTelemetryCounts() + "\n")
+	d.close()
+	if strings.HasSuffix(section, "\n\n") {
+		out.WriteString("\n")
+	}
+	return out.String()
+}
+
+// A scriptedDialogue is a test environment in which a client and endpoints act
+// in scripted steps.
+type stepScriptRunner struct {
+	*testEnv
+	env           *Env
+	startTime     time.Time
+	done          chan struct{}
+	activeChain   atomic.Pointer[compiled.Chain]
+	connInfo      filter.Conn
+	proxyConn     *h2.Conn     // proxy side of the HBONE connection
+	clientTunnel  message.Conn // client side of the tunnel
+	clientConn    *h2.Conn     // used if the client uses HTTP/2
+	accessLogPeer *scriptedPeer
+	tapWatcher    *tap.Watcher
+
+	// The following fields are guarded by testEnv.mu.
+	peers            []*scriptedPeer
+	latestPeerByRole map[string]*scriptedPeer
+	connCounts       map[string]int
+	tunnelBehavior   string
+	failingWriteKind string
+	pipes            []net.Conn
+	usedExchanges    []*exchange
+	admission        *TunnelAdmission // of the last CONNECT request
+}
+
+func (d *stepScriptRunner) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
+
+func (d *stepScriptRunner) Current() (*compiled.Chain, recheck.Result) {
+	return d.ForNewRequest(), recheck.Result{}
+}
+
+var discardLogger = slog.New(slog.DiscardHandler)
+
+// withHBONEHops makes e reachable through an HBONE tunnel, like a pod in the
+// mesh, and returns e.
+func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
+	e.Hops = []compiled.Hop{
+		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
+	}
+	return e
+}
+
+func (d *stepScriptRunner) pushClusters() {
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
+		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+			withHBONEHops(&compiled.Endpoint{
+				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
+			}),
+		}}
+	d.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": mirrorCluster}})
+}
+
+// startProxy starts the proxy and connects the client.
+func (d *stepScriptRunner) startProxy() {
+	d.compileConfiguredRoute()
+	d.accessLogPeer = d.addPeer("log", nil, nil)
+	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
+	d.activeChain.Store(&d.chain)
+	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
+	for _, e := range d.cluster.Endpoints {
+		withHBONEHops(e)
+	}
+	if d.budget == nil {
+		d.budget = h2.NewBudget(1 << 30)
+	}
+	d.env = &Env{
+		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
+			ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+				return nil, errors.New("no certificate")
+			}}),
+		Logger: discardLogger, MemoryBudget: d.budget, NewRequestID: func() string { return "new" },
+		NewTunnelHandler: d.newTunnelHandler,
+		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+			if info != nil {
+				return &telemetry.Peer{Name: info.Baggage}
+			}
+			return &telemetry.Peer{Name: "pod of " + e.Key}
+		},
+	}
+	if d.memoryExhausted {
+		d.env.MemoryGate = exhaustedMemoryGate(&d.env.Stats.Active)
+	}
+	if slices.Contains(d.shownHeaders, "watchers") {
+		d.enableTelemetryObservers()
+	}
+	d.pushClusters()
+	d.connInfo = filter.Conn{
+		ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"),
+		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
+	}
+	if slices.Contains(d.shownHeaders, "record") {
+		d.connInfo.TunnelStart, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
+			telemetry.WantPolicyTime
+	}
+	local, remote := d.newPipe()
+	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
+	d.clientConn = h2.NewClient(remote, h2.Options{})
+	d.serveInBackground(d.proxyConn)
+	d.serveInBackground(d.clientConn)
+	if d.onHBONEPort {
+		return
+	}
+	s, err := d.clientConn.Open()
+	if err == nil {
+		d.clientTunnel, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
+	}
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	if d.clientUsesHTTP2 {
+		d.clientConn = h2.NewClient(d.clientTunnel, h2.Options{})
+		d.serveInBackground(d.clientConn)
+	} else {
+		go d.addPeer("client", d.clientTunnel, nil).receiveHTTP1()
+	}
+	synctest.Wait()
+}
+
+// serveInBackground serves the HTTP/2 connection c on a new goroutine. It
+// ignores the connection's error, because errors surface on the streams.
+func (d *stepScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
+
+func (d *stepScriptRunner) newPipe() (local, remote net.Conn) {
+	local, remote = net.Pipe()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.pipes = append(d.pipes, remote)
+	return local, remote
+}
+
+// serveHBONEStream is the proxy's handler for a stream of the client's HBONE
+// connection.
+func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
+	if d.onHBONEPort {
+		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
+		return
+	}
+	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
+		s.Flush() != nil {
+		return
+	}
+	c := &Connection{
+		Conn: s.Tunnel(), Info: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
+		H2Options:        &h2.Options{Logger: discardLogger},
+		AlreadyReadBytes: make([]byte, 3),
+	}
+	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
+		return
+	}
+	if err := d.env.ServeConn(c); errors.Is(err, ErrParked) {
+		d.accessLogPeer.recordEvent("the connection is parked", false)
+	}
+}
+
+// newTunnelHandler simulates internal listeners. Only the listener named "echo"
+// has a service, which echoes its input.
+func (d *stepScriptRunner) newTunnelHandler(
+	x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener,
+) TunnelHandler {
+	if to.Name != "echo" {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.admission = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.Conn != &d.connInfo {
+		d.t.Error("a CONNECT needs its own copy of the connection, and its admission the connection itself")
+	}
+	return echoHandler{}
+}
+
+type echoHandler struct{}
+
+func (echoHandler) Serve(t message.Conn) {
+	_, _ = io.Copy(t, t) // the client notices missing data
+	_ = t.Close()
+}
+
+func (d *stepScriptRunner) addPeer(name string, tunnel message.Conn, s *h2.Stream) *scriptedPeer {
+	p := &scriptedPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
+	role, _, _ := strings.Cut(name, " ")
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.peers, d.latestPeerByRole[role] = append(d.peers, p), p
+	return p
+}
+
+// DialContext connects to the simulated node that hosts all endpoints.
+func (d *stepScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
+	local, remote := d.newPipe()
+	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
+	return local, nil
+}
+
+// serveEndpointTunnel serves the endpoint's side of an upstream tunnel.
+func (d *stepScriptRunner) serveEndpointTunnel(s *h2.Stream) {
+	var h message.Head
+	if _, err := s.ReadHead(&h); err != nil {
+		return
+	}
+	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
+	d.mu.Lock()
+	behavior := d.tunnelBehavior
+	d.mu.Unlock()
+	h = message.Head{Status: 200, Fields: parseFields([]string{"baggage:told"})}
+	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
+		time.Sleep(delay)
+	} else if behavior == "refused" && role == "endpoint" {
+		h.Status = 503
+	}
+	if s.WriteHead(&h, h.Status != 200) != nil || s.Flush() != nil || h.Status != 200 || s.Await() != nil {
+		return
+	}
+	if n, _ := s.Buffered(); n == 0 { // the tunnel carried no request
+		return
+	}
+	d.mu.Lock()
+	d.connCounts[role]++
+	name := fmt.Sprint(role, " ", d.connCounts[role])
+	d.mu.Unlock()
+	if tunnel := s.Tunnel(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
+		_ = h2.NewServer(tunnel, h2.Options{Logger: discardLogger}, func(s *h2.Stream) {
+			d.addPeer(name, tunnel, s).receiveHTTP2()
+			<-d.done
+		}).Serve()
+	} else {
+		d.addPeer(name, tunnel, nil).receiveHTTP1()
+		<-d.done
+	}
+}
+
+func (d *stepScriptRunner) runStep(word, rest string) {
+	switch word {
+	case "wait":
+		time.Sleep(mustParseDuration(rest))
+	case "tunnels":
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.tunnelBehavior = rest
+	case "fails":
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.failingWriteKind = rest
+	case "push":
+		d.pushConfig(rest)
+	case "recheck":
+		go d.recheck()
+	case "drain":
+		d.env.Draining.Store(true)
+	case "park":
+		d.proxyConn.ParkIdle() // the first call only marks idle streams
+		d.proxyConn.ParkIdle()
+	default:
+		d.runPeerStep(word, rest)
+	}
+}
+
+func (d *stepScriptRunner) runPeerStep(role, line string) {
+	begins := role == "client" && d.clientUsesHTTP2 && line[0] >= 'A' && line[0] <= 'Z'
+	if begins {
+		s, err := d.clientConn.Open()
+		if err != nil {
+			d.accessLogPeer.recordEvent("the client's connection takes no more requests", false)
+			return
+		}
+		d.addPeer(role, d.clientTunnel, s)
+	}
+	d.mu.Lock()
+	p := d.latestPeerByRole[role]
+	d.mu.Unlock()
+	if p == nil {
+		d.accessLogPeer.recordEvent("there is no "+role, false)
+		return
+	}
+	go func() {
+		if p.runCommand(line); begins {
+			p.receiveHTTP2()
+		}
+	}()
+}
+
+func (d *stepScriptRunner) pushConfig(spec string) {
+	switch spec {
+	case "nothing":
+		d.activeChain.Store(nil)
+	case "tcp":
+		d.activeChain.Store(&compiled.Chain{TCP: &compiled.TCPProxy{}})
+	case "tls":
+		c, e := *d.cluster, *d.cluster.Endpoints[0]
+		e.Hops = append(slices.Clone(e.Hops), compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+		c.Endpoints, d.cluster = []*compiled.Endpoint{&e}, &c
+		d.pushClusters()
+	default:
+		next := *d.httpManager
+		next.Filters, next.RecheckPlan = nil, nil
+		for name := range strings.SplitSeq(spec, ", ") {
+			if name != "" {
+				addFilter(&next, name)
+			}
+		}
+		d.activeChain.Store(&compiled.Chain{Name: "new", HTTP: &next})
+	}
+}
+
+func (d *stepScriptRunner) recheck() {
+	d.env.Recheck()
+	d.mu.Lock()
+	a := d.admission
+	d.mu.Unlock()
+	if a == nil {
+		return
+	}
+	if r := a.Recheck(d.ForNewRequest().HTTP); r.Action == recheck.Deny {
+		d.accessLogPeer.recordEvent("the tunnel is denied: "+r.Denial.Details, false)
+	}
+}
+
+// formatEvents returns the events that a script step has caused: first those of
+// the endpoints, then those of the client, then the log entries. An event shows
+// its time if that differs from the argument before.
+func (d *stepScriptRunner) formatEvents(before time.Duration) (out string) {
+	d.mu.Lock()
+	all := slices.Clone(d.peers)
+	d.mu.Unlock()
+	order := func(p *scriptedPeer) int { return strings.Index("en sp co cl lo", p.name[:2]) }
+	slices.SortStableFunc(all, func(a, b *scriptedPeer) int { return order(a) - order(b) })
+	for _, p := range all {
+		for _, e := range p.takeEvents() {
+			if slices.Contains(d.shownHeaders, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
+				continue
+			}
+			if out += "  "; e.at != before {
+				out += fmt.Sprint("at ", e.at, " ")
+			}
+			out += p.name + ": " + e.text + "\n"
+		}
+	}
+	return out
+}
+
+// close closes all connections, and checks that their requests left no
+// counters, reservations or data behind.
+func (d *stepScriptRunner) close() {
+	d.mu.Lock()
+	pipes := d.pipes
+	d.mu.Unlock()
+	for _, p := range pipes {
+		_ = p.Close()
+	}
+	close(d.done)
+	c, copied := d.env.Clusters.Get("c"), d.env.Clusters.Get("m")
+	d.env.Clusters.Close()
+	time.Sleep(time.Hour) // let blocked goroutines and timers finish
+	synctest.Wait()
+	checkGaugesZero(d.t, &d.env.Stats)
+	checkGaugesZero(d.t, &c.Stats)
+	checkGaugesZero(d.t, &copied.Stats)
+	if n := d.budget.HeldBytes(); n != 0 {
+		d.t.Errorf("%d bytes are still counted when all is over", n)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, e := range d.usedExchanges {
+		checkExchangeCleared(d.t, e)
+	}
+}
+
+// exhaustedMemoryGate returns a memory gate that rejects all work, as long as
+// the simulated clock does not advance.
+func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
+	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
+	defer debug.SetMemoryLimit(limit)
+	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
+	var other atomic.Int64
+	first := m.AddWorkKind(1, &other)
+	// This call triggers the garbage collection, so that the next call does
+	// not.
+	first.Admit(other.Add(1), netip.AddrPort{})
+	return m.AddWorkKind(1, inFlight)
+}

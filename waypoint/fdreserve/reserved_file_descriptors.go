@@ -1,0 +1,104 @@
+// Package fdreserve reserves file descriptors for probes, metrics, istiod, the
+// CA and log files, which must keep working when connections have used up all
+// other descriptors. Without a reserve, a pod whose clients open too many
+// connections would fail its probes and be restarted, and all clients would
+// then reconnect at the same time.
+//
+// The kernel gives each new file the lowest free descriptor. The descriptor of
+// a new socket is therefore a lower bound on the number in use, and no counting
+// is needed.
+package fdreserve
+
+import (
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// A Reserve keeps some of the process's file descriptors free by rejecting new
+// connections when few descriptors are left.
+type Reserve struct {
+	RejectedConns atomic.Uint64 // number of rejected connections
+
+	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
+	// of it that connections may use. Both are 0 if the limit is unknown.
+	fdLimit, maxConnFD uint64
+	lastLoggedAt       atomic.Int64 // in Unix seconds
+	log                *slog.Logger
+}
+
+// reservedFDs is the number of file descriptors that connections may not use.
+// About a dozen are in use without any load, and probes and scrapers keep a few
+// each. With a very low limit, a quarter of it is reserved instead.
+const reservedFDs = 64
+
+var errOutOfFDs = errors.New(
+	"too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
+
+// NewReserve returns a Reserve based on the process's current file descriptor
+// limit.
+func NewReserve(log *slog.Logger) *Reserve {
+	r := &Reserve{fdLimit: openFileLimit(), log: log}
+	if r.fdLimit > 0 {
+		r.maxConnFD = r.fdLimit - min(reservedFDs, r.fdLimit/4)
+	}
+	return r
+}
+
+// checkSocket returns an error if the socket c uses one of the reserved file
+// descriptors. It logs the condition at most once a minute.
+func (r *Reserve) checkSocket(c syscall.RawConn) error {
+	if r.maxConnFD == 0 {
+		return nil
+	}
+	var number uint64
+	if err := c.Control(func(fd uintptr) { number = uint64(fd) }); err != nil || number < r.maxConnFD {
+		return nil //nolint:nilerr // a closed socket uses no descriptor
+	}
+	r.RejectedConns.Add(1)
+	if now := time.Now().Unix(); now-r.lastLoggedAt.Load() >= 60 {
+		r.lastLoggedAt.Store(now)
+		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.fdLimit, "kept",
+			r.fdLimit-r.maxConnFD,
+			"raise", "the container runtime's open file limit (LimitNOFILE, ulimit -n)")
+	}
+	return errOutOfFDs
+}
+
+// Dialer returns a dialer for upstream connections that fails instead of using
+// a reserved file descriptor. It uses Go's default TCP keep-alive. HTTP/2 PINGs
+// detect the tunnels of a dead pod sooner.
+func (r *Reserve) Dialer() *net.Dialer {
+	return &net.Dialer{
+		KeepAlive: 15 * time.Second, Control: func(_, _ string, c syscall.RawConn) error { return r.checkSocket(c) },
+	}
+}
+
+// Listener wraps l so that it closes accepted connections that would use a
+// reserved file descriptor.
+func (r *Reserve) Listener(l net.Listener) net.Listener { return fdLimitedListener{l, r} }
+
+type fdLimitedListener struct {
+	net.Listener
+	reserve *Reserve
+}
+
+// Accept implements net.Listener.
+func (l fdLimitedListener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if s, ok := c.(syscall.Conn); ok {
+			if raw, err := s.SyscallConn(); err == nil && l.reserve.checkSocket(raw) != nil {
+				_ = c.Close() // the client retries, maybe on another pod
+				continue
+			}
+		}
+		return c, nil
+	}
+}

@@ -1,0 +1,289 @@
+package filter
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Conn describes the downstream connection on which requests or bytes arrive.
+// For a CONNECT request it is the HBONE connection, and for tunneled traffic it
+// is the tunnel. It is filled in before the first filter runs. State may grow
+// afterwards, but only one goroutine at a time may write to it.
+type Conn struct {
+	// ID identifies the connection within this process, starting at 1
+	// (%CONNECTION_ID%).
+	ID uint64
+	// Local is the destination address. On the HBONE port it is the proxy's own
+	// address. Inside a tunnel it is the VIP and port that the original_dst
+	// listener filter restored, and is invalid if there is none.
+	Local netip.AddrPort
+	// Remote is the client's address, which is that of the TLS peer. Inside a
+	// tunnel it is restored from filter state.
+	Remote netip.AddrPort
+	// RemoteString caches Remote.String for connections that need it often.
+	// Otherwise it is empty.
+	RemoteString string
+	// Listener is the name of the listener that accepted the connection.
+	Listener string
+	// BufferLimit is the listener's per_connection_buffer_limit_bytes at the
+	// time the connection opened, or 0 if it is not set. See
+	// [Exchange.BodyLimit].
+	BufferLimit int
+	// RequestedServerName is the SNI in lower case. Inside a tunnel, it is read
+	// from the tunneled TLS ClientHello on ports that have a tls_inspector. See
+	// [ServerNameReader] for when it is available.
+	RequestedServerName string
+	// UnreadableClientHello is true if the client appears to use TLS but its
+	// server name cannot be determined. The upstream server may still be able
+	// to parse the ClientHello.
+	UnreadableClientHello bool
+
+	// TLS reports whether this connection itself uses TLS. The next four fields
+	// describe that TLS session. Inside a tunnel they are empty, and the
+	// principals are in filter state (io.istio.peer_principal and
+	// io.istio.local_principal).
+	TLS         bool
+	PeerURISAN  string
+	LocalURISAN string
+	PeerSubject string
+	PeerDNSSANs []string
+	// Handshake holds the details of the TLS handshake for logs. It is nil
+	// inside a tunnel.
+	Handshake *telemetry.TLS
+
+	// TunnelStart is when the CONNECT request for this tunnel arrived, in Unix
+	// nanoseconds. It is reset to 0 when the first request or the TCP session
+	// has recorded it. Use [Conn.RecordTunnelStart] to read it.
+	TunnelStart int64
+
+	// Authz is the most recent policy decision for the connection. Filters
+	// write it when the connection opens and after a configuration change.
+	// WantedDetails selects the optional details that they must include.
+	Authz            telemetry.Authz
+	NeededLogDetails telemetry.Details
+
+	// State is the connection's filter state: named strings that filters store
+	// for later filters and for the tunneled connection.
+	State State
+
+	// Metadata is the dynamic metadata that network filters store for later
+	// filters. It is cleared each time the network filters run.
+	Metadata Metadata
+	// PendingChecks are the checks that network filters have deferred.
+	// PassedChecks holds the keys of the checks that have allowed the
+	// connection. See [DeferredCheck].
+	PendingChecks []DeferredCheck
+	PassedChecks  []string
+
+	// Peer is the client's workload, or nil while it is unknown. It is looked
+	// up by address, once per connection.
+	Peer *telemetry.Peer
+
+	// Admitted is true once the connection has passed all network filters.
+	Admitted bool
+	// countedByFilters lists the filters that have called CountOnce.
+	countedByFilters []Network
+}
+
+// Clone returns a copy that network filters can modify without affecting c. The
+// copy has no dynamic metadata.
+func (c *Conn) Clone() *Conn {
+	clone := *c
+	clone.State, clone.Metadata = c.State.Clone(), Metadata{}
+	clone.PassedChecks, clone.countedByFilters = slices.Clip(c.PassedChecks), slices.Clip(c.countedByFilters)
+	return &clone
+}
+
+// CountOnce reports whether f should count c as a new connection. It returns
+// true at most once for each filter, and never after the connection has been
+// admitted.
+func (c *Conn) CountOnce(f Network) bool {
+	if c.Admitted || slices.Contains(c.countedByFilters, f) {
+		return false
+	}
+	c.countedByFilters = append(c.countedByFilters, f)
+	return true
+}
+
+// A DeferredCheck is a call to an external service that must allow the
+// connection. [Network.Connect] must not block, so a network filter appends the
+// call to Conn.PendingChecks instead of making it.
+type DeferredCheck struct {
+	// Key identifies the service and the policy. A check whose key is in
+	// Conn.PassedChecks is not repeated.
+	Key string
+	// Run calls the service and returns its denial, or nil if the connection is
+	// allowed. ctx is canceled when the client disconnects. Run must not retain
+	// any part of the [Conn].
+	Run func(ctx context.Context) *Denial
+}
+
+// RunChecks runs checks in order and returns the first denial, or nil if they
+// all pass. It cancels their context if the peer of c resets the connection.
+func RunChecks(c interface {
+	OnReset(f func(*message.ResetError))
+}, checks []DeferredCheck) *Denial {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	c.OnReset(func(*message.ResetError) { cancel() })
+	defer c.OnReset(nil)
+	for _, q := range checks {
+		if d := q.Run(ctx); d != nil {
+			return d
+		}
+	}
+	return nil
+}
+
+// FillRecord copies the connection's attributes to the telemetry record r. It
+// does not set r.FilterChain.
+func (c *Conn) FillRecord(r *telemetry.Record) {
+	r.DownstreamRemote, r.DownstreamLocal = c.Remote, c.Local
+	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.Listener
+	r.Source, r.TLS, r.FilterState = c.Peer, c.Handshake, &c.State
+	if c.TLS {
+		r.PeerPrincipal, r.LocalPrincipal = c.PeerURISAN, c.LocalURISAN
+		return
+	}
+	r.PeerPrincipal, _ = c.State.Get(PeerPrincipalKey)
+	r.LocalPrincipal, _ = c.State.Get(LocalPrincipalKey)
+}
+
+// RecordTunnelStart stores the tunnel's start time in the telemetry record r,
+// relative to r.Start, which must already be set. It does so only for the first
+// request or TCP session in the tunnel.
+func (c *Conn) RecordTunnelStart(r *telemetry.Record) {
+	if atomic.LoadInt64(&c.TunnelStart) == 0 {
+		return
+	}
+	if at := atomic.SwapInt64(&c.TunnelStart, 0); at != 0 { // HTTP/2 streams run concurrently
+		r.Timing.TunnelStart = telemetry.Before(time.Duration(max(r.Start.UnixNano()-at, 0)))
+	}
+}
+
+// Filter state keys that istiod's configuration writes and reads. They hold the
+// principals, the CONNECT authority and the original addresses.
+const (
+	PeerPrincipalKey     = "io.istio.peer_principal"
+	LocalPrincipalKey    = "io.istio.local_principal"
+	AuthorityKey         = "io.istio.connect_authority"
+	OriginalDstLocalKey  = "envoy.filters.listener.original_dst.local_ip"
+	OriginalDstRemoteKey = "envoy.filters.listener.original_dst.remote_ip"
+)
+
+// State is a small ordered map of filter state. The zero value is empty.
+type State struct {
+	entries []stateEntry
+}
+
+type stateEntry struct {
+	key, value string
+	sharing    SharingMode
+}
+
+// SharingMode is the shared_with_upstream setting of a set_filter_state entry.
+type SharingMode uint8
+
+// The sharing modes determine which upstream connections inherit a filter state
+// value.
+const (
+	NotShared        SharingMode = iota
+	SharedOnce                   // only the next connection
+	SharedTransitive             // all upstream connections
+)
+
+// Get returns the value of key and reports whether it is present.
+func (s *State) Get(key string) (string, bool) {
+	for i := range s.entries {
+		if s.entries[i].key == key {
+			return s.entries[i].value, true
+		}
+	}
+	return "", false
+}
+
+// Set stores value under key. It writes nothing if the entry is unchanged, so
+// that running a network filter again on an open connection does not race with
+// readers of the state.
+func (s *State) Set(key, value string, share SharingMode) {
+	for i := range s.entries {
+		if e := &s.entries[i]; e.key == key {
+			if e.value != value || e.sharing != share {
+				e.value, e.sharing = value, share
+			}
+			return
+		}
+	}
+	s.entries = append(s.entries, stateEntry{key, value, share})
+}
+
+// Delete removes key from s.
+func (s *State) Delete(key string) {
+	if s.has(key) { // otherwise avoid writing, as in Set
+		s.entries = slices.DeleteFunc(s.entries, func(e stateEntry) bool { return e.key == key })
+	}
+}
+
+// CopyShared replaces the contents of dst with the entries of s and overlay
+// that are shared with the upstream connection. An entry in overlay hides the
+// entry with the same key in s, even if it is not shared itself. overlay may be
+// nil. dst must be different from s and overlay.
+func (s *State) CopyShared(overlay, dst *State) {
+	if overlay == nil {
+		overlay = &State{}
+	}
+	dst.entries = dst.entries[:0]
+	if n := len(s.entries) + len(overlay.entries); cap(dst.entries) < n {
+		dst.entries = make([]stateEntry, 0, n)
+	}
+	for i := range s.entries {
+		if e := &s.entries[i]; !overlay.has(e.key) {
+			dst.inheritEntry(e)
+		}
+	}
+	for i := range overlay.entries {
+		dst.inheritEntry(&overlay.entries[i])
+	}
+}
+
+func (s *State) has(key string) bool {
+	_, ok := s.Get(key)
+	return ok
+}
+
+func (s *State) inheritEntry(e *stateEntry) {
+	switch e.sharing {
+	case SharedOnce:
+		s.entries = append(s.entries, stateEntry{e.key, e.value, NotShared})
+	case SharedTransitive:
+		s.entries = append(s.entries, *e)
+	}
+}
+
+// Clone returns a copy that shares no memory with s.
+func (s *State) Clone() State { return State{entries: append([]stateEntry(nil), s.entries...)} }
+
+// CopyFrom replaces the contents of s with those of src.
+func (s *State) CopyFrom(src *State) { s.entries = append(s.entries[:0], src.entries...) }
+
+// Equal reports whether s and other have the same entries in the same order.
+func (s *State) Equal(other *State) bool { return slices.Equal(s.entries, other.entries) }
+
+// Reset clears s and keeps its memory for reuse.
+func (s *State) Reset() {
+	clear(s.entries)
+	s.entries = s.entries[:0]
+}
+
+// Plain implements [telemetry.FilterState].
+func (s *State) Plain(key string) (string, bool) { return s.Get(key) }
+
+// Field implements [telemetry.FilterState]. It always returns false, because
+// the values are strings and have no fields.
+func (s *State) Field(string, string) (string, bool) { return "", false }

@@ -1,0 +1,156 @@
+package filter
+
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// Metadata holds dynamic metadata, with one struct for each namespace. A
+// namespace is usually the name of the filter that wrote it. The zero value is
+// empty.
+//
+// Almost all requests have two or three values that are never read. The values
+// are therefore stored in a flat list, and structs are built on demand.
+type Metadata struct {
+	values      []metadataEntry
+	structCache []namespaceStruct // built from values on demand
+}
+
+type metadataEntry struct {
+	namespace, key string
+	value          *structpb.Value
+}
+
+type namespaceStruct struct {
+	namespace string
+	contents  *structpb.Struct
+}
+
+// maxRetainedValues is the largest capacity that Reset keeps for reuse. It
+// exceeds the number of values that a typical filter chain writes.
+const maxRetainedMetadataValues = 16
+
+// Reset clears m and keeps its memory for the next request.
+func (m *Metadata) Reset() {
+	if len(m.values) == 0 {
+		return
+	}
+	if cap(m.values) > maxRetainedMetadataValues {
+		m.values = nil
+	}
+	clear(m.values)
+	m.values, m.structCache = m.values[:0], nil
+}
+
+// IsEmpty reports whether m has no values.
+func (m *Metadata) IsEmpty() bool { return len(m.values) == 0 }
+
+// CopyFrom replaces the contents of m with those of src. The values are shared.
+func (m *Metadata) CopyFrom(src *Metadata) {
+	m.values, m.structCache = append(m.values[:0], src.values...), nil
+}
+
+// Set stores v under key in namespace. v is not copied and may be shared by
+// many requests, so it must not be modified.
+func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
+	m.structCache = nil
+	for i := range m.values {
+		if e := &m.values[i]; e.key == key && e.namespace == namespace {
+			e.value = v
+			return
+		}
+	}
+	m.values = append(m.values, metadataEntry{namespace, key, v})
+}
+
+// SetString stores a string value under key in namespace.
+func (m *Metadata) SetString(namespace, key, value string) {
+	m.Set(namespace, key, structpb.NewStringValue(value))
+}
+
+// Merge stores all fields of s in namespace.
+func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
+	for k, v := range s.GetFields() {
+		m.Set(namespace, k, v)
+	}
+}
+
+// Struct returns the values in namespace, or nil if there are none. The result
+// must not be modified, and does not reflect later changes to m.
+func (m *Metadata) Struct(namespace string) *structpb.Struct {
+	for i := range m.structCache {
+		if m.structCache[i].namespace == namespace {
+			return m.structCache[i].contents
+		}
+	}
+	var s *structpb.Struct
+	for i := range m.values {
+		e := &m.values[i]
+		if e.namespace != namespace {
+			continue
+		}
+		if s == nil {
+			s = &structpb.Struct{Fields: map[string]*structpb.Value{}}
+		}
+		s.Fields[e.key] = e.value
+	}
+	if s != nil {
+		m.structCache = append(m.structCache, namespaceStruct{namespace, s})
+	}
+	return s
+}
+
+// Get returns the value at path in namespace, or nil if there is none. If path
+// is empty, it returns the whole namespace as a struct.
+func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
+	if len(path) == 0 {
+		if s := m.Struct(namespace); s != nil {
+			return structpb.NewStructValue(s)
+		}
+		return nil
+	}
+	for i := range m.values {
+		if e := &m.values[i]; e.key == path[0] && e.namespace == namespace {
+			return nestedValue(e.value, path[1:])
+		}
+	}
+	return nil
+}
+
+// Lookup implements [telemetry.Metadata]. It returns nil for any source other
+// than the request.
+func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+	if source != telemetry.MetadataRequest {
+		return nil
+	}
+	return m.Get(namespace, path...)
+}
+
+// Namespaces implements [telemetry.MetadataNamespaces].
+func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) bool) {
+	for i := range m.values {
+		name := m.values[i].namespace
+		if first := slices.IndexFunc(m.values, func(e metadataEntry) bool { return e.namespace == name }); first < i {
+			continue
+		}
+		if !yield(name, m.Struct(name)) {
+			return
+		}
+	}
+}
+
+// ValueAtPath returns the value at path in the nested struct s, or nil if there
+// is none.
+func ValueAtPath(s *structpb.Struct, path []string) *structpb.Value {
+	return nestedValue(structpb.NewStructValue(s), path)
+}
+
+func nestedValue(v *structpb.Value, path []string) *structpb.Value {
+	for _, key := range path {
+		v = v.GetStructValue().GetFields()[key]
+	}
+	return v
+}

@@ -1,0 +1,189 @@
+package filter
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+func TestCopySharedFollowsSharingMode(t *testing.T) {
+	var outer, inner, next State
+	outer.Set("none", "1", NotShared)
+	outer.Set("once", "2", NotShared)
+	outer.Set("once", "3", SharedOnce)
+	outer.Set("all", "4", SharedTransitive)
+	outer.Set("gone", "5", SharedTransitive)
+	outer.Delete("gone")
+	inner.Set("left from before", "6", SharedTransitive)
+	outer.CopyShared(nil, &inner)
+	inner.CopyShared(nil, &next)
+	for _, c := range []struct {
+		s         *State
+		key, want string
+	}{
+		{&outer, "none", "1"}, {&outer, "gone", "-"},
+		{&inner, "none", "-"}, {&inner, "once", "3"}, {&inner, "all", "4"}, {&inner, "gone", "-"},
+		{&inner, "left from before", "-"},
+		{&next, "once", "-"}, {&next, "all", "4"},
+	} {
+		got, ok := c.s.Get(c.key)
+		if !ok {
+			got = "-"
+		}
+		if got != c.want {
+			t.Errorf("%s is %q, want %q", c.key, got, c.want)
+		}
+	}
+}
+
+// TestRequestStateHidesConnState verifies that a request's filter state hides
+// the connection's entry with the same key, even if the request's entry is not
+// shared.
+func TestRequestStateHidesConnState(t *testing.T) {
+	var conn, request, inner State
+	conn.Set("of the connection", "1", SharedOnce)
+	conn.Set("both", "2", SharedOnce)
+	conn.Set("hidden", "3", SharedTransitive)
+	request.Set("both", "4", SharedOnce)
+	request.Set("hidden", "", NotShared)
+	request.Set("of the request", "5", SharedTransitive)
+	conn.CopyShared(&request, &inner)
+	for key, want := range map[string]string{
+		"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5",
+	} {
+		got, ok := inner.Get(key)
+		if !ok {
+			got = "-"
+		}
+		if got != want {
+			t.Errorf("%s is %q, want %q", key, got, want)
+		}
+	}
+}
+
+func TestFilterStatePrefersRequestValue(t *testing.T) {
+	x := Exchange{Conn: &Conn{}}
+	x.Conn.State.Set("k", "connection", NotShared)
+	if v, _ := x.FilterState("k"); v != "connection" {
+		t.Errorf("%q", v)
+	}
+	x.State.Set("k", "", NotShared)
+	if v, ok := x.FilterState("k"); v != "" || !ok {
+		t.Errorf("%q, %v: the request's value, though empty, comes first", v, ok)
+	}
+}
+
+func TestMetadataIsEmptyAfterReset(t *testing.T) {
+	var m Metadata
+	m.Set("a", "k", structpb.NewStringValue("v"))
+	m.Merge("a", &structpb.Struct{Fields: map[string]*structpb.Value{"s": structpb.NewStructValue(&structpb.Struct{
+		Fields: map[string]*structpb.Value{"deep": structpb.NewNumberValue(1)}})}})
+	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 ||
+		m.Get("a", "k", "no") != nil {
+		t.Errorf("%v", m.Struct("a"))
+	}
+	if m.Get("a").GetStructValue() != m.Struct("a") || m.Struct("b") != nil {
+		t.Error("an empty path asks for the whole struct")
+	}
+	m.Reset()
+	if m.Get("a", "k") != nil || m.Get("a") != nil || m.Struct("a") != nil {
+		t.Errorf("after Reset: %v", m.Struct("a"))
+	}
+	for i := range 2 * maxRetainedMetadataValues {
+		m.SetString(strconv.Itoa(i), "k", "v")
+	}
+	m.Reset()
+	if cap(m.values) > maxRetainedMetadataValues {
+		t.Errorf("memory for %d values is kept", cap(m.values))
+	}
+}
+
+func TestMetadataStructReflectsUpdates(t *testing.T) {
+	var m Metadata
+	m.SetString("a", "k", "1")
+	before := m.Struct("a")
+	m.SetString("b", "k", "2")
+	m.SetString("a", "k", "3")
+	m.SetString("a", "other", "4")
+	if got := m.Struct("a").AsMap(); !maps.Equal(got, map[string]any{"k": "3", "other": "4"}) {
+		t.Errorf("%v", got)
+	}
+	if got := before.AsMap(); !maps.Equal(got, map[string]any{"k": "1"}) {
+		t.Errorf("a struct that was handed out has changed: %v", got)
+	}
+	var names []string
+	m.Namespaces(func(name string, _ *structpb.Struct) bool {
+		names = append(names, name)
+		return true
+	})
+	if !slices.Equal(names, []string{"a", "b"}) {
+		t.Errorf("%v", names)
+	}
+}
+
+func TestSetLocalKeepsValuePerFilter(t *testing.T) {
+	type owner struct{ name string }
+	a, b := &owner{"a"}, &owner{"b"}
+	var x Exchange
+	x.SetLocal(a, 1)
+	x.SetLocal(b, 2)
+	x.SetLocal(a, 3)
+	if x.Local(a) != 3 || x.Local(b) != 2 {
+		t.Errorf("%v, %v", x.Local(a), x.Local(b))
+	}
+	x.SetLocal(a, nil)
+	x.SetLocal(a, nil)
+	if x.Local(a) != nil || x.Local(b) != 2 {
+		t.Errorf("%v, %v", x.Local(a), x.Local(b))
+	}
+	x.SetLocal(b, nil)
+	if len(x.filterLocals) != 0 {
+		t.Error("something is left")
+	}
+}
+
+// A fakeConn stores the callback passed to OnReset.
+type fakeConn struct{ onReset func(*message.ResetError) }
+
+func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
+
+// TestDenialWaitDelay verifies that WaitDelay blocks for the whole delay, but
+// returns early if the peer resets the connection.
+func TestDenialWaitDelay(t *testing.T) {
+	p := &fakeConn{}
+	start := time.Now()
+	(&Denial{Delay: 30 * time.Millisecond}).WaitDelay(p)
+	if took := time.Since(start); took < 30*time.Millisecond {
+		t.Errorf("held for %v", took)
+	}
+	if p.onReset != nil {
+		t.Error("it still listens")
+	}
+	held := make(chan struct{})
+	listens := make(chan func(*message.ResetError), 2)
+	go func() {
+		(&Denial{Delay: time.Hour}).WaitDelay(resetCallbackChan(listens))
+		close(held)
+	}()
+	(<-listens)(nil)
+	<-held
+	(&Denial{}).WaitDelay(nil) // returns without using the connection
+}
+
+// A resetCallbackChan receives each callback passed to its OnReset method.
+type resetCallbackChan chan func(*message.ResetError)
+
+func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
+
+func TestReplyIsTakenOnce(t *testing.T) {
+	var x Exchange
+	if x.Reply(Reply{Status: 403}) != Stop || x.TakeReply().Status != 403 || x.TakeReply().Status != 0 {
+		t.Error("a reply must end the request, once")
+	}
+}

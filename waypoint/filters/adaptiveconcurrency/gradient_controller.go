@@ -1,0 +1,155 @@
+package adaptiveconcurrency
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A gradientConfig holds the parameters of a [gradientController]. The fields
+// jitter, latencyBuffer and quantile are fractions between 0 and 1.
+type gradientConfig struct {
+	// minRTTInterval is the time between two measurements of the minimum
+	// round-trip time (minRTT). Zero disables measuring.
+	minRTTInterval time.Duration
+	fixedMinRTT    time.Duration // minRTT to use if it is not measured
+	minRTTSamples  int           // requests per minRTT measurement
+	// jitter is the largest fraction by which minRTTInterval is randomly
+	// extended, so that proxies do not all measure at the same time.
+	jitter           float64
+	probeConcurrency float64       // concurrency limit while measuring
+	latencyBuffer    float64       // tolerated latency increase over minRTT
+	updateInterval   time.Duration // time between two limit updates
+	quantile         float64       // quantile that summarizes the samples
+	minLimit         float64
+	maxLimit         float64
+}
+
+// A gradientController computes and enforces the concurrency limit. It has no
+// background goroutine. Instead, it checks for due updates whenever a request
+// starts or finishes.
+type gradientController struct {
+	gradientConfig
+
+	mu               sync.Mutex
+	concurrencyLimit float64
+	inFlight         float64
+	// latencies holds the samples taken since the last limit update, or during
+	// the current measurement.
+	latencies             []time.Duration
+	sampleStart           time.Time // requests started earlier are not sampled
+	nextUpdate            time.Time // time of the next limit update
+	nextMinRTTMeasurement time.Time // start of the next minRTT measurement
+	measuringMinRTT       bool
+	savedLimit            float64       // limit to restore after the measurement
+	minRTT                time.Duration // latency at minimal concurrency
+	updatesAtMinLimit     int           // consecutive updates that kept minLimit
+}
+
+func newGradientController(p gradientConfig, now time.Time) *gradientController {
+	g := &gradientController{
+		gradientConfig: p, concurrencyLimit: p.minLimit, nextUpdate: now.Add(p.updateInterval), sampleStart: now,
+		minRTT: p.fixedMinRTT,
+	}
+	if p.minRTTInterval > 0 {
+		g.startMinRTTMeasurement(now)
+	}
+	return g
+}
+
+// startMinRTTMeasurement starts measuring minRTT. It saves the current limit
+// and lowers it to probeConcurrency.
+func (g *gradientController) startMinRTTMeasurement(now time.Time) {
+	g.measuringMinRTT, g.savedLimit, g.concurrencyLimit, g.latencies, g.sampleStart = true, g.concurrencyLimit,
+		g.probeConcurrency,
+		g.latencies[:0], now
+}
+
+// tryAcquire takes a concurrency slot for a request. It returns false if the
+// limit has been reached.
+func (g *gradientController) tryAcquire(now time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.runDueUpdates(now)
+	if g.inFlight >= math.Floor(g.concurrencyLimit) {
+		return false
+	}
+	g.inFlight++
+	return true
+}
+
+// release frees the concurrency slot of a request that began at start. The
+// request's latency is sampled only if responded is true.
+func (g *gradientController) release(start, now time.Time, responded bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.inFlight--
+	if !responded || start.Before(g.sampleStart) {
+		return
+	}
+	if len(g.latencies) < maxLatencySamples {
+		g.latencies = append(g.latencies, now.Sub(start))
+	} else {
+		g.latencies[rand.IntN(maxLatencySamples)] = now.Sub(start)
+	}
+	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
+		g.minRTT = g.takeLatencyQuantile()
+		g.measuringMinRTT, g.concurrencyLimit, g.nextUpdate = false, g.savedLimit, now.Add(g.updateInterval)
+		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
+			time.Duration(rand.Float64()*g.jitter*float64(g.minRTTInterval)))
+	}
+	g.runDueUpdates(now)
+}
+
+// maxSamples is the number of latency samples kept between two limit updates.
+// More samples would not improve the estimate.
+const maxLatencySamples = 10_000
+
+// runDueUpdates starts a minRTT measurement or updates the limit, if either is
+// due at now.
+func (g *gradientController) runDueUpdates(now time.Time) {
+	switch {
+	case g.measuringMinRTT:
+	case g.minRTTInterval > 0 && !now.Before(g.nextMinRTTMeasurement):
+		g.startMinRTTMeasurement(now)
+	case !now.Before(g.nextUpdate):
+		g.nextUpdate = now.Add(g.updateInterval)
+		if len(g.latencies) > 0 {
+			g.updateLimit(now, g.takeLatencyQuantile())
+		}
+	}
+}
+
+// drainQuantile returns the configured quantile of the collected latencies and
+// discards the samples.
+func (g *gradientController) takeLatencyQuantile() time.Duration {
+	slices.Sort(g.latencies)
+	d := g.latencies[min(int(g.quantile*float64(len(g.latencies))), len(g.latencies)-1)]
+	g.latencies = g.latencies[:0]
+	return max(d, time.Microsecond)
+}
+
+// updateLimit applies Envoy's gradient formula. It scales the limit by the
+// ratio of minRTT to the sampled latency and adds headroom for bursts.
+func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
+	slope := min(max(float64(g.minRTT)*(1+g.latencyBuffer)/float64(latency), 0.5), 2)
+	limit := g.concurrencyLimit * slope
+	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minLimit), g.maxLimit))
+	if limit == g.minLimit && g.concurrencyLimit == g.minLimit {
+		g.updatesAtMinLimit++
+	} else {
+		g.updatesAtMinLimit = 0
+	}
+	g.concurrencyLimit = limit
+	// The measured minRTT may be wrong.
+	if g.updatesAtMinLimit >= maxUpdatesAtMinLimit && g.minRTTInterval > 0 {
+		g.updatesAtMinLimit = 0
+		g.startMinRTTMeasurement(now)
+	}
+}
+
+// maxUpdatesAtMinLimit is the number of consecutive updates that may leave the
+// limit at its minimum before minRTT is measured again.
+const maxUpdatesAtMinLimit = 5

@@ -1,0 +1,120 @@
+package builtin_test
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+var update = flag.Bool("update", false, "regenerate docs/reference/envoy-filters.md")
+
+const (
+	filterReferencePath    = "../../../docs/reference/envoy-filters.md"
+	generatedSectionMarker = "Do not edit below this line. -->\n"
+)
+
+// TestFilterReferenceIsCurrent verifies that the reference page lists exactly
+// the filters in the registry and the filters that the compiler skips.
+func TestFilterReferenceIsCurrent(t *testing.T) {
+	page, err := os.ReadFile(filterReferencePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	intro, got, ok := strings.Cut(string(page), generatedSectionMarker)
+	if !ok {
+		t.Fatalf("%s does not contain %q", filterReferencePath, generatedSectionMarker)
+	}
+	want := filterTables()
+	if *update {
+		if err := os.WriteFile(filterReferencePath, []byte(intro+generatedSectionMarker+want),
+			0o644); err != nil { // The page is public.
+			t.Fatal(err)
+		}
+	} else if got != want {
+		t.Errorf("%s is out of date; run this test with -update. Want:\n%s", filterReferencePath, want)
+	}
+}
+
+// filterTables returns the generated Markdown tables of the filter reference
+// page.
+func filterTables() string {
+	r, _ := newTestRegistry()
+	var b strings.Builder
+
+	b.WriteString("\n## Supported HTTP filters\n\nEvery HTTP filter chain ends with the `router` filter. These " +
+		"filters can precede it:\n\n")
+	b.WriteString("| Filter | Configuration type | Per-route configuration |\n|---|---|---|\n")
+	for _, name := range sortedByFilter(r.HTTP) {
+		perRoute := "no"
+		if c := r.HTTP[name]; c.NewRoute != nil || c.NewRouteAt != nil {
+			perRoute = "yes"
+		}
+		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, perRoute)
+	}
+
+	b.WriteString("\n`ExtensionWithMatcher` can wrap any of these filters, or the `composite` filter. ")
+	b.WriteString("Its matcher can read request headers, query parameters, filter state, IP addresses and the " +
+		"destination port.\n")
+	b.WriteString("\n## Supported network filters\n\n")
+	b.WriteString(
+		"Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
+	b.WriteString("| Filter | Configuration type | Notes |\n|---|---|---|\n")
+	for _, name := range sortedByFilter(r.Network) {
+		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, networkFilterCaveats[filterName(name)])
+	}
+
+	b.WriteString(
+		"\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
+
+	ignored := config.NoEffectExtensions()
+	for name, rule := range xdsfields.Load().TypeRules {
+		if rule.Class < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
+			ignored[name] = rule.Reason
+		}
+	}
+	b.WriteString("\n## Ignored filters\n\nThese filters cannot deny a request, so gowaypoint skips them and " +
+		"serves traffic without them.\n\n")
+	b.WriteString("| Filter | Configuration type | Effect or reason |\n|---|---|---|\n")
+	for _, name := range sortedByFilter(ignored) {
+		if r.HTTP[name].New == nil && r.Network[name].New == nil {
+			fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, ignored[name])
+		}
+	}
+
+	b.WriteString("\n## Filters that fail closed\n\n" +
+		"Any other filter, such as `oauth2`, `redis_proxy` or `mysql_proxy`, makes its filter chain fail closed. " +
+		"HTTP requests get 500 and TCP connections are closed. " +
+		"This also applies to a filter marked `is_optional`, because skipping it could allow a request that Envoy " +
+		"would deny.\n")
+	return b.String()
+}
+
+// networkNotes describes the network filters that are accepted but do less than
+// their name suggests.
+var networkFilterCaveats = map[string]string{
+	"mongo_proxy": "Traffic is forwarded unchanged. MongoDB commands are not counted, logged or delayed.",
+	"wasm": "Only the failure policy is supported. TCP plugins do not run, so connections are rejected " +
+		"unless the policy is FAIL_OPEN.",
+}
+
+// filterName returns the short name of a filter, which is the last element of
+// its protobuf package other than a version or "config".
+func filterName(configType string) string {
+	parts := strings.Split(configType, ".")
+	parts = slices.DeleteFunc(parts[:len(parts)-1], func(p string) bool { return p == "v3" || p == "config" })
+	return parts[len(parts)-1]
+}
+
+// sortedByFilter returns the configuration types in m, ordered by filter name.
+func sortedByFilter[V any](m map[string]V) []string {
+	types := slices.Sorted(maps.Keys(m))
+	slices.SortStableFunc(types, func(a, b string) int { return strings.Compare(filterName(a), filterName(b)) })
+	return types
+}

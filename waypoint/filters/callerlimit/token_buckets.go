@@ -1,0 +1,124 @@
+package callerlimit
+
+import "time"
+
+const (
+	// maxBuckets is the maximum number of buckets of one limit, which then use
+	// about 2 MiB. Only buckets that are refilling count, because a full bucket
+	// is equivalent to a new one.
+	maxBuckets = 1 << 15
+	// sweepInterval is the minimum time between two searches of a table for
+	// full buckets. A sweep of the largest table takes about a millisecond.
+	sweepInterval = time.Second
+)
+
+// A bucketRate holds the refill interval and the capacity of a token bucket.
+type bucketRate struct {
+	tokenInterval time.Duration // between two tokens
+	burst         int64
+}
+
+// A bucketKey identifies a bucket by hashes, so its size does not depend on the
+// data that the client sends.
+type bucketKey struct {
+	id uint64
+	// ownerHash identifies the client and the Service of the request. It is
+	// also the ID of that client's overflow bucket.
+	ownerHash uint64
+}
+
+// A bucket is a token bucket, represented by the time at which it will be full
+// again.
+type bucket struct {
+	fullAt    time.Duration
+	ownerHash uint64 // of the request that created it
+}
+
+// A bucketTable holds the buckets of one limit. The zero value is empty. It is
+// not safe for concurrent use.
+//
+// A bucket is never removed before it is full, so no client can reset another
+// client's bucket. A client may create buckets until it owns as many as there
+// are free slots, so it cannot take more than half of them. Its further keys
+// share its overflow bucket.
+type bucketTable struct {
+	buckets            map[uint64]bucket
+	bucketCountByOwner map[uint64]int // the number of buckets by owner
+	// spareFullAt is the time at which the spare bucket is full again. Requests
+	// that find no free slot share the spare bucket.
+	spareBucketFullAt time.Duration
+
+	lastSweep      time.Duration
+	sweepThreshold int // the number of buckets at which the next sweep is worthwhile
+}
+
+// spareBucketKey selects a table's spare bucket, which clients share when the
+// table has no room for more buckets.
+var spareBucketKey = bucketKey{}
+
+// findBucketAndWait returns the key of the bucket that a request with the given
+// key uses, and the time until that bucket has a token. It does not remove a
+// token.
+func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
+	b, ok := t.buckets[key.id]
+	if !ok {
+		key = t.assignBucket(key, now)
+		b = t.buckets[key.id]
+	}
+	if key == spareBucketKey {
+		b.fullAt = t.spareBucketFullAt
+	}
+	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
+}
+
+// assignBucket chooses the bucket for a key that is not in the table. The
+// result is a new bucket, the client's overflow bucket or the spare bucket.
+func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
+	if (!t.hasRoom(key.ownerHash) || len(t.buckets) >= t.sweepThreshold) && now-t.lastSweep >= sweepInterval {
+		t.sweep(now)
+	}
+	if t.hasRoom(key.ownerHash) {
+		return key
+	}
+	if _, ok := t.buckets[key.ownerHash]; ok || len(t.buckets) < maxBuckets {
+		return bucketKey{id: key.ownerHash, ownerHash: key.ownerHash}
+	}
+	return spareBucketKey
+}
+
+func (t *bucketTable) hasRoom(owner uint64) bool {
+	return t.bucketCountByOwner[owner] < maxBuckets-len(t.buckets)
+}
+
+// sweep removes the buckets that are full.
+func (t *bucketTable) sweep(now time.Duration) {
+	for id, b := range t.buckets {
+		if b.fullAt > now {
+			continue
+		}
+		delete(t.buckets, id)
+		if t.bucketCountByOwner[b.ownerHash]--; t.bucketCountByOwner[b.ownerHash] == 0 {
+			delete(t.bucketCountByOwner, b.ownerHash)
+		}
+	}
+	t.lastSweep, t.sweepThreshold = now, 2*len(t.buckets)
+}
+
+// takeToken removes a token from the bucket with the given key, which
+// findBucketAndWait must have returned.
+func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
+	if key == spareBucketKey {
+		t.spareBucketFullAt = max(t.spareBucketFullAt, now) + r.tokenInterval
+		return
+	}
+	b, ok := t.buckets[key.id]
+	if !ok {
+		if t.buckets == nil {
+			t.buckets, t.bucketCountByOwner = map[uint64]bucket{}, map[uint64]int{}
+		}
+		b.ownerHash = key.ownerHash
+		t.bucketCountByOwner[key.ownerHash]++
+	}
+	b.fullAt = max(b.fullAt, now) + r.tokenInterval
+	t.buckets[key.id] = b
+}

@@ -1,0 +1,122 @@
+package extauthz
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+)
+
+// grpcService is a client of the gRPC service
+// envoy.service.auth.v3.Authorization.
+type grpcService struct {
+	*rpc.Service
+	timeout time.Duration // 0 means no timeout
+}
+
+const checkMethod = "/envoy.service.auth.v3.Authorization/Check"
+
+func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
+	s, err := rpc.NewService(c)
+	return &grpcService{s, xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout)}, wrapFieldError("grpc_service", err)
+}
+
+func (s *grpcService) clusterName() string { return s.Cluster }
+
+func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
+	r := &servicev3.CheckResponse{}
+	err := callout.Call(x, s.timeout, func(ctx context.Context) error {
+		return s.Call(ctx, f.Clusters, checkMethod, f.buildCheckRequest(x, q), r, x.InjectTrace)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return parseCheckResponse(r), nil
+}
+
+// parseCheckResponse converts a gRPC response to a checkResult. Only status
+// code 0 allows the request. As in Envoy, a response without a status has code 0.
+func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
+	a := &checkResult{metadata: cmp.Or(r.GetOkResponse().GetDynamicMetadata(), r.GetDynamicMetadata())}
+	switch {
+	case r.GetStatus().GetCode() == 0:
+		ok := r.GetOkResponse()
+		a.outcome = outcomeAllowed
+		var known bool
+		a.requestHeaders = parseRequestHeaderMutations(ok.GetHeaders())
+		a.responseHeaders, known = parseResponseHeaderMutations(ok.GetResponseHeadersToAdd())
+		a.hasUnknownAction = !known
+		a.removeHeaders, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(),
+			ok.GetQueryParametersToRemove()
+	case r.GetErrorResponse() != nil:
+		e := r.GetErrorResponse()
+		a.outcome, a.errorReason = outcomeError, "it returned an error response"
+		a.status, a.body, a.replyMutations = int(e.GetStatus().GetCode()), e.GetBody(),
+			parseReplyHeaders(e.GetHeaders())
+	default:
+		d := r.GetDeniedResponse()
+		a.outcome = outcomeDenied
+		a.status, a.body, a.replyMutations = int(d.GetStatus().GetCode()), d.GetBody(),
+			parseReplyHeaders(d.GetHeaders())
+	}
+	return a
+}
+
+// parseRequestHeaders returns the mutations of the request headers. As in Envoy
+// 1.40, append_action is ignored, and a header is overwritten unless the
+// deprecated append field is true.
+func parseRequestHeaderMutations(list []*corev3.HeaderValueOption) (out []headerMutation) {
+	for _, o := range list {
+		m := newMutation(o, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
+		m.joinExisting = o.GetAppend().GetValue()
+		out = append(out, m)
+	}
+	return out
+}
+
+// parseReplyHeaders returns the headers of the local reply to a request that is
+// not allowed. As in Envoy, headers with append set are dropped, because there
+// is no header to append to.
+func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
+	for _, o := range list {
+		if !o.GetAppend().GetValue() {
+			out = append(out, newMutation(o, corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD))
+		}
+	}
+	return out
+}
+
+// parseResponseHeaders returns the mutations of the upstream response's
+// headers. It skips headers with an unknown append_action, and known is false
+// if there are any.
+func parseResponseHeaderMutations(list []*corev3.HeaderValueOption) (out []headerMutation, known bool) {
+	known = true
+	for _, o := range list {
+		action := o.GetAppendAction()
+		switch {
+		case o.GetAppend() != nil && !o.GetAppend().GetValue():
+			action = corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD
+		case o.GetAppend() != nil:
+			action = corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD
+		case action < 0 || action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS:
+			known = false
+			continue
+		}
+		out = append(out, newMutation(o, action))
+	}
+	return out, known
+}
+
+func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) headerMutation {
+	return headerMutation{
+		name: strings.ToLower(o.GetHeader().GetKey()), value: callout.HeaderValue(o.GetHeader()), action: action,
+	}
+}

@@ -1,0 +1,100 @@
+package jwtauthn
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+)
+
+// sharedState holds the state that all JWT filters share and that outlives a
+// configuration: fetched keys and verified tokens.
+type sharedState struct {
+	clusters   *cluster.Manager
+	outages    *callout.OutageTracker
+	tokenCache tokenCache
+	// lastProviderID counts the compiled providers, and so gives each one a
+	// unique ID.
+	lastProviderID atomic.Uint64
+
+	jwksFetchers filter.WeakCache[jwksSource, jwksFetcher]
+}
+
+// fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
+// With async_fetch, a new fetcher starts fetching immediately.
+func (m *sharedState) fetcherFor(s jwksSource) *jwksFetcher {
+	r, _ := m.jwksFetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
+		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, outages: m.outages}
+		if s.asyncFetch {
+			r.scheduleFetch(0)
+		}
+		return r, nil
+	})
+	return r
+}
+
+// scheduleFetch starts a fetch after the delay d, unless r has been garbage
+// collected by then because no filter uses it.
+func (r *jwksFetcher) scheduleFetch(d time.Duration) {
+	p := weak.Make(r)
+	time.AfterFunc(d, func() {
+		if r := p.Value(); r != nil {
+			r.startFetch(time.Now(), nil)
+		}
+	})
+}
+
+// maxTokenCacheBytes limits the size of the cache of verified tokens. It is
+// enough for about 2,000 tokens of typical size.
+const maxTokenCacheBytes = 8 << 20
+
+// A tokenCache caches verified tokens in two generations. When the current
+// generation reaches half of maxTokenCacheBytes, it replaces the previous
+// generation. A token in the previous generation is therefore evicted unless it
+// is used again. The zero value is an empty cache.
+type tokenCache struct {
+	mu                sync.RWMutex
+	current, previous map[tokenCacheKey]*verifiedToken
+	currentSize       int // in bytes
+}
+
+type tokenCacheKey struct {
+	// providerID is used instead of a pointer, which would keep old
+	// configurations alive.
+	providerID uint64
+	rawToken   string
+}
+
+func (c *tokenCache) get(provider uint64, text string) *verifiedToken {
+	k := tokenCacheKey{provider, text}
+	c.mu.RLock()
+	a := c.current[k]
+	aged := a == nil
+	if aged {
+		a = c.previous[k]
+	}
+	c.mu.RUnlock()
+	if a != nil && aged {
+		c.put(provider, a)
+	}
+	return a
+}
+
+func (c *tokenCache) put(provider uint64, a *verifiedToken) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := tokenCacheKey{provider, a.raw}
+	if _, known := c.current[k]; known {
+		c.current[k] = a
+		return
+	}
+	if c.current == nil || c.currentSize+a.size > maxTokenCacheBytes/2 {
+		c.previous, c.current, c.currentSize = c.current, map[tokenCacheKey]*verifiedToken{}, 0
+	}
+	c.current[k] = a
+	c.currentSize += a.size
+}

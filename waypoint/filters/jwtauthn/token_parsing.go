@@ -1,0 +1,212 @@
+package jwtauthn
+
+import (
+	"encoding/base64"
+	"math"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// maxJSONDepth limits the nesting depth of the objects and lists in a token's
+// JSON. It equals the limit of Envoy's parser.
+const maxJSONDepth = 100
+
+// A parsedToken is a JWT that has been parsed but not verified.
+type parsedToken struct {
+	registeredClaims
+	raw            string // as received
+	compactJWS     string // whole token, without signature padding
+	encodedPayload string // second segment, as received
+	header, claims *structpb.Struct
+	alg, kid       string
+}
+
+// registeredClaims holds the standard claims that are checked on every use of a
+// token.
+type registeredClaims struct {
+	issuer, subject      string
+	audiences            []string
+	notBefore, expiresAt uint64 // Unix seconds
+	hasExpiry            bool
+}
+
+// parseToken parses a JWT without verifying it. It follows Envoy's parser, so
+// that a malformed token gets the same status.
+func parseToken(text string) (*parsedToken, verifyStatus) {
+	first, rest, _ := strings.Cut(text, ".")
+	second, third, _ := strings.Cut(rest, ".")
+	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {
+		return nil, statusBadFormat
+	}
+	t := &parsedToken{raw: text, encodedPayload: second}
+	header, ok := decodeSegment(first)
+	if !ok {
+		return nil, statusBadHeaderBase64
+	}
+	if t.header, ok = parseJSONObject(header); !ok {
+		return nil, statusBadHeaderJSON
+	}
+	switch t.alg, ok = stringField(t.header, "alg"); {
+	case !ok || t.header.Fields["alg"] == nil:
+		return nil, statusBadAlg
+	case keySpecsByAlg[t.alg].keyType == "":
+		return nil, statusUnknownAlg
+	}
+	if t.kid, ok = stringField(t.header, "kid"); !ok {
+		return nil, statusBadKid
+	}
+	claims, ok := decodeSegment(second)
+	if !ok {
+		return nil, statusBadPayloadBase64
+	}
+	if t.claims, ok = parseJSONObject(claims); !ok {
+		return nil, statusBadPayloadJSON
+	}
+	if s := t.parseRegisteredClaims(); s != statusValid {
+		return nil, s
+	}
+	if _, ok = decodeSegment(third); !ok {
+		return nil, statusBadSignatureBase64
+	}
+	t.compactJWS = first + "." + second + "." + strings.TrimRight(third, "=")
+	return t, statusValid
+}
+
+// parseRegisteredClaims checks the types of the standard claims in t.claims and
+// fills in t.registeredClaims.
+func (t *parsedToken) parseRegisteredClaims() verifyStatus {
+	var ok bool
+	if t.issuer, ok = stringField(t.claims, "iss"); !ok {
+		return statusBadIss
+	}
+	if t.subject, ok = stringField(t.claims, "sub"); !ok {
+		return statusBadSub
+	}
+	if _, s := unixTimeField(t.claims, "iat", statusBadIat, statusIatOutOfRange); s != statusValid {
+		return s
+	}
+	var s verifyStatus
+	if t.notBefore, s = unixTimeField(t.claims, "nbf", statusBadNbf, statusNbfOutOfRange); s != statusValid {
+		return s
+	}
+	if t.expiresAt, s = unixTimeField(t.claims, "exp", statusBadExp, statusExpOutOfRange); s != statusValid {
+		return s
+	}
+	t.hasExpiry = t.claims.Fields["exp"] != nil
+	if _, ok = stringField(t.claims, "jti"); !ok {
+		return statusBadJti
+	}
+	switch aud := t.claims.Fields["aud"]; kind := aud.GetKind().(type) {
+	case nil:
+	case *structpb.Value_StringValue:
+		t.audiences = []string{kind.StringValue}
+	case *structpb.Value_ListValue:
+		for _, v := range kind.ListValue.GetValues() {
+			s, ok := v.GetKind().(*structpb.Value_StringValue)
+			if !ok {
+				return statusBadAud
+			}
+			t.audiences = append(t.audiences, s.StringValue)
+		}
+	default:
+		return statusBadAud
+	}
+	return statusValid
+}
+
+// checkTimes checks the token's nbf and exp claims against now, which is in
+// Unix seconds. It tolerates a clock skew of skew seconds.
+func (t *registeredClaims) checkTimes(now, skew uint64) verifyStatus {
+	if now+skew < t.notBefore {
+		return statusNotYetValid
+	}
+	if t.hasExpiry && now > skew && now-skew > t.expiresAt {
+		return statusExpired
+	}
+	return statusValid
+}
+
+// asciiWhitespace holds the characters that Envoy's base64 decoder skips. A
+// token that contains any of them always fails signature verification; see
+// [keySet.verify].
+const asciiWhitespace = " \t\r\n\v\f"
+
+// decodeSegment decodes one base64url segment of a token, with or without
+// padding. It returns false if the segment is invalid.
+func decodeSegment(section string) ([]byte, bool) {
+	if strings.ContainsAny(section, asciiWhitespace) {
+		section = strings.Join(strings.Fields(section), "")
+	}
+	if bare := strings.TrimRight(section, "="); len(bare) != len(section) {
+		if len(section)%4 != 0 || len(section)-len(bare) > 2 {
+			return nil, false
+		}
+		section = bare
+	}
+	b, err := base64.RawURLEncoding.DecodeString(section)
+	return b, err == nil
+}
+
+// parseJSONObject parses b as a JSON object. It returns false if b is invalid,
+// is nested too deeply, or has a duplicate key. With a duplicate key, a later
+// reader of the token could use the other value.
+func parseJSONObject(b []byte) (*structpb.Struct, bool) {
+	s := &structpb.Struct{}
+	if jsonDepth(b) > maxJSONDepth || protojson.Unmarshal(b, s) != nil {
+		return nil, false
+	}
+	return s, true
+}
+
+// jsonDepth returns the maximum nesting depth of the objects and lists in the
+// JSON document b.
+func jsonDepth(b []byte) (deepest int) {
+	depth, quoted := 0, false
+	for i := 0; i < len(b); i++ {
+		switch c := b[i]; {
+		case quoted && c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '{' || c == '[':
+			depth++
+			deepest = max(deepest, depth)
+		case c == '}' || c == ']':
+			depth--
+		}
+	}
+	return deepest
+}
+
+// stringField returns the named string field of s, or "" if the field is
+// absent. It returns false if the field has another type.
+func stringField(s *structpb.Struct, name string) (string, bool) {
+	switch v := s.GetFields()[name].GetKind().(type) {
+	case nil:
+		return "", true
+	case *structpb.Value_StringValue:
+		return v.StringValue, true
+	}
+	return "", false
+}
+
+// unixTimeField returns the named field of s as Unix seconds, or 0 if the field
+// is absent. It returns the status noNumber if the field is not a number, and
+// outOfRange if the number is negative or too large.
+func unixTimeField(
+	s *structpb.Struct, name string, notNumberStatus, outOfRangeStatus verifyStatus,
+) (uint64, verifyStatus) {
+	switch v := s.GetFields()[name].GetKind().(type) {
+	case nil:
+		return 0, statusValid
+	case *structpb.Value_NumberValue:
+		if v.NumberValue < 0 || v.NumberValue >= math.MaxUint64 {
+			return 0, outOfRangeStatus
+		}
+		return uint64(v.NumberValue), statusValid
+	}
+	return 0, notNumberStatus
+}

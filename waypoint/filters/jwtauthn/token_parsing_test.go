@@ -1,0 +1,215 @@
+package jwtauthn
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/go-jose/go-jose/v4"
+
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// TestTokenSegmentErrors verifies that each malformed segment of a token has a
+// distinct status.
+func TestTokenSegmentErrors(t *testing.T) {
+	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
+	for text, want := range map[string]verifyStatus{
+		header + "." + claims + ".AA":              statusValid,
+		header + "." + claims + ".AA==":            statusValid,
+		"." + claims + ".AA":                       statusBadFormat,
+		header + "..AA":                            statusBadFormat,
+		header + "." + claims + ".":                statusBadFormat,
+		encode(`{"alg":1}`) + "." + claims + ".AA": statusBadAlg,
+		header + ".!.AA":                           statusBadPayloadBase64,
+		header + "." + claims + ".A===":            statusBadSignatureBase64,
+		header + "." + claims + ".AAAAA===":        statusBadSignatureBase64,
+	} {
+		if _, got := parseToken(text); got != want {
+			t.Errorf("%s: %v, want %v", text, got, want)
+		}
+	}
+}
+
+// TestJSONDepth verifies that only open brackets outside of strings add to the
+// depth.
+func TestJSONDepth(t *testing.T) {
+	for text, want := range map[string]int{
+		`1`: 0, `{}`: 1, `[[],[],[]]`: 2, `[{},{},{}]`: 2, `[[[]],[]]`: 3, `[1,[2,[3]]]`: 3,
+		`["[[{{"]`: 1, `["]]",[]]`: 2, `["\"[["]`: 1, `["\\",[]]`: 2, `["a",[]]`: 2, `["",[]]`: 2,
+	} {
+		if got := jsonDepth([]byte(text)); got != want {
+			t.Errorf("%s: %d, want %d", text, got, want)
+		}
+	}
+}
+
+// modifiedJWKS returns a JWKS with the key for alg, after setting the given
+// members on the key. A nil value removes the member.
+func modifiedJWKS(t *testing.T, alg string, members map[string]any) []byte {
+	t.Helper()
+	var set map[string][]map[string]any
+	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, alg)), &set); err != nil {
+		t.Fatal(err)
+	}
+	for name, v := range members {
+		if set["keys"][0][name] = v; v == nil {
+			delete(set["keys"][0], name)
+		}
+	}
+	text, err := json.Marshal(set)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+// TestKeyMatchingByKidAndAlg verifies that a key verifies tokens with a
+// matching kid and alg, and that an unset kid or alg matches any token. An
+// unset curve defaults to that of the key's algorithm, or to P-256.
+func TestKeyMatchingByKidAndAlg(t *testing.T) {
+	for _, c := range []struct {
+		alg     string
+		members map[string]any
+		want    verifyStatus
+	}{
+		{"HS256", map[string]any{"kid": "other"}, statusUnknownKey},
+		{"HS256", map[string]any{"alg": "HS384"}, statusUnknownKey},
+		{"HS256", map[string]any{"kid": nil, "alg": nil}, statusValid},
+		{"HS256", map[string]any{"crv": "P-256"}, statusValid},
+		{"HS256", map[string]any{"k": "YQ"}, statusVerificationFailed},
+		{"ES256", map[string]any{"crv": nil, "alg": nil}, statusValid},
+		{"ES384", map[string]any{"crv": nil}, statusValid},
+		{"ES384", map[string]any{"alg": nil}, statusValid},
+	} {
+		set, err := parseJWKS(modifiedJWKS(t, c.alg, c.members))
+		if err != nil {
+			t.Fatalf("%s %v: %v", c.alg, c.members, err)
+		}
+		token, _ := parseToken(sharedTestIssuer().sign(t, c.alg, `{}`))
+		if got := set.verify(token); got != c.want {
+			t.Errorf("%s %v: %v, want %v", c.alg, c.members, got, c.want)
+		}
+	}
+}
+
+// TestKidRestrictsVerificationKey verifies that a token with a kid is not
+// verified by another key of the set. A token without a kid may be verified by
+// any key.
+func TestKidRestrictsVerificationKey(t *testing.T) {
+	i := sharedTestIssuer()
+	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` +
+		strings.TrimPrefix(i.jwksJSON(t, "HS256"), `{"keys":[`)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]verifyStatus{
+		i.sign(t, "HS256", `{}`):                  statusValid,
+		i.sign(t, "HS256", `{}`, "kid", "a"):      statusVerificationFailed,
+		i.sign(t, "HS256", `{}`, "jwk", "no key"): statusVerificationFailed,
+		signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
+		// base64 decoding would skip the newline.
+		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed,
+	} {
+		token, _ := parseToken(text)
+		if got := set.verify(token); got != want {
+			t.Errorf("%q: %v, want %v", text, got, want)
+		}
+	}
+}
+
+// TestUnusableKeyErrors verifies that keys that cannot verify any token are
+// rejected with an error that gives the reason.
+func TestUnusableKeyErrors(t *testing.T) {
+	for _, c := range []struct {
+		alg     string
+		members map[string]any
+		want    string
+	}{
+		{"RS256", map[string]any{"alg": "RSA-OAEP"}, `algorithm "RSA-OAEP" does not match key type "RSA"`},
+		{"RS256", map[string]any{"alg": "HS256"}, `algorithm "HS256" does not match key type "RSA"`},
+		{"RS256", map[string]any{"n": nil}, "missing n/e values"},
+		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
+		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
+	} {
+		if _, err := parseJWKS(modifiedJWKS(t, c.alg, c.members)); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
+		}
+	}
+}
+
+// TestCachedTokenSize verifies that a cached token's size includes all of its
+// headers and metadata, and that a cached token is not verified again.
+func TestCachedTokenSize(t *testing.T) {
+	w := newTestEnv(nil)
+	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
+	for fields, more := range map[string]int{
+		``: 0,
+		`,"claim_to_headers":[{"header_name":"x-iss","claim_name":"iss"}]`: len("x-iss" + "me"),
+		`,"payload_in_metadata":"p"`:                                       5*160 + len("iss"+"me"+"list"+"abc"),
+		`,"header_in_metadata":"h"`:                                        3*160 + len("alg"+"HS256"+"kid"+"HS256"),
+	} {
+		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
+		checkFilterOutcome(t, f, bearerHeader(token), "")
+		kept := f.shared.tokenCache.get(f.onlyConfiguredProvider.id, token)
+		if want := 512 + len(token) + more; kept == nil || kept.size != want {
+			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
+		}
+		checkFilterOutcome(t, f, bearerHeader(token), "")
+		if f.shared.tokenCache.get(f.onlyConfiguredProvider.id, token) != kept {
+			t.Errorf("%s: it was verified again", fields)
+		}
+	}
+}
+
+// TestTokenCacheGenerations verifies that each cache generation holds 4 MiB,
+// and that a token that is verified again replaces its previous entry.
+func TestTokenCacheGenerations(t *testing.T) {
+	var c tokenCache
+	put := func(n int) *verifiedToken {
+		a := &verifiedToken{raw: fmt.Sprint(n), size: 1 << 20}
+		c.put(1, a)
+		return a
+	}
+	for n := range 4 {
+		put(n)
+		if again := put(n); c.get(1, again.raw) != again {
+			t.Errorf("token %d is not replaced", n)
+		}
+	}
+	if len(c.current) != 4 || len(c.previous) != 0 {
+		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.current), len(c.previous))
+	}
+	for n := range 4 {
+		put(4 + n)
+	}
+	if len(c.current) != 4 || len(c.previous) != 4 {
+		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.current), len(c.previous))
+	}
+}
+
+// TestRejectionReasonIncludesClaims verifies that the logged reason quotes the
+// claims of a rejected token. It must blame the keys only if they could not be
+// fetched.
+func TestRejectionReasonIncludesClaims(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, ""), "")
+	for token, want := range map[string]string{
+		w.sign(t, "HS256",
+			`{"iss":"me"}`): `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
+		w.sign(t, "HS256", `{"iss":"me","exp":1}`): `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
+		w.sign(t, "HS256",
+			// Later dates are clamped.
+			`{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`,
+	} {
+		x := New("GET", "/", bearerHeader(token))
+		f.Request(x)
+		if got := x.TakeReply().Reason; got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}

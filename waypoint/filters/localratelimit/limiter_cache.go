@@ -1,0 +1,118 @@
+package localratelimit
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A limiterCache keeps the buckets of all configurations, so that a push does
+// not refill them. A recompiled configuration finds its predecessor's limiters
+// by the filter's name or the location in the route configuration, together
+// with the bucket-related fields.
+type limiterCache struct {
+	filter.WeakCache[string, limiterSet]
+}
+
+func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
+	p, _ := m.GetOrCreate(key, func() (*limiterSet, error) {
+		return &limiterSet{byKey: map[limiterKey]*limiter{}}, nil
+	})
+	return p
+}
+
+// A limiterSet holds the limiters of one configuration, with a separate limiter
+// for each filter chain. Chains with identical filters share a filter instance
+// in this proxy. In Envoy each chain has separate instances, so each Service
+// port is limited separately.
+type limiterSet struct {
+	mu             sync.RWMutex
+	byKey          map[limiterKey]*limiter
+	sweepThreshold int // size that triggers the next sweep
+
+	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
+	// evictionThresholdBytes is the value of connLimiterBytes above which
+	// limiters are evicted. Zero means maxConnLimiterBytes.
+	evictionThresholdBytes atomic.Int64
+}
+
+// A limiterKey identifies the filter chain, and optionally the connection,
+// whose requests a limiter counts.
+type limiterKey struct {
+	filterChain string
+	connID      uint64 // 0 for all connections
+}
+
+const (
+	// minSweepThreshold is the minimum number of limiters that a set holds
+	// before it is swept for idle limiters.
+	minSweepThreshold = 64
+	// idleTimeout is how long a limiter's buckets must have been full before
+	// the limiter is removed. The delay is needed because a request that has
+	// just looked the limiter up may still take a token.
+	idleTimeout = time.Minute
+	// maxConnLimiterBytes limits the memory used by the per-connection limiters
+	// of a set. Above this limit, some limiters are evicted and later start
+	// with full buckets. It is enough for 30,000 connections with one bucket
+	// each, or for 1,000 connections with 150 buckets each.
+	maxConnLimiterBytes = 16 << 20
+)
+
+func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
+	p.mu.RLock()
+	l := p.byKey[w]
+	p.mu.RUnlock()
+	if l != nil && !p.exceedsMemoryLimit() {
+		return l
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.byKey) >= max(p.sweepThreshold, minSweepThreshold) || p.exceedsMemoryLimit() {
+		p.removeIdleLimiters(now, w)
+	}
+	if l = p.byKey[w]; l != nil {
+		return l
+	}
+	var total *atomic.Int64
+	if w.connID != 0 {
+		total = &p.connLimiterBytes
+	}
+	l = newLimiter(config, now, total)
+	p.byKey[w] = l
+	return l
+}
+
+// sweep removes the idle limiters. If the remaining limiters use too much
+// memory, it also evicts some per-connection limiters, except the one whose key
+// is the argument keep. The caller must hold p.mu.
+func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
+	drop := func(w limiterKey, l *limiter) {
+		delete(p.byKey, w)
+		l.untrackMemory()
+	}
+	for w, l := range p.byKey {
+		if l.isIdleSince(now - idleTimeout) {
+			drop(w, l)
+		}
+	}
+	if p.exceedsMemoryLimit() {
+		for w, l := range p.byKey {
+			if w.connID != 0 && w != keep {
+				drop(w, l)
+			}
+			if p.connLimiterBytes.Load() <= maxConnLimiterBytes/4*3 {
+				break
+			}
+		}
+	}
+	p.sweepThreshold = 2 * len(p.byKey)
+	// A single connection can exceed maxConnLimiterBytes. Raising the limit
+	// avoids a sweep on each of its requests.
+	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))
+}
+
+func (p *limiterSet) exceedsMemoryLimit() bool {
+	return p.connLimiterBytes.Load() > max(p.evictionThresholdBytes.Load(), maxConnLimiterBytes)
+}

@@ -1,0 +1,83 @@
+package localratelimit
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// perConnectionConfig returns a per-connection configuration with a limit for
+// each of n paths and a wildcard limit for users.
+func perConnectionConfig(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b,
+			`{"entries":[{"key":"path","value":"/%d"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}},`, i)
+	}
+	b.WriteString(`{"entries":[{"key":"user"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}}`)
+	return twoTokenBucket + `,` + alwaysEnforcedJSON +
+		`,"local_rate_limit_per_downstream_connection":true,"max_dynamic_descriptors":1000,"descriptors":[` +
+		b.String() + `],"rate_limits":` + rateLimitsConfig
+}
+
+func requestFromConn(conn uint64, headers ...string) func() *filter.Exchange {
+	return func() *filter.Exchange {
+		x := newRequest("a", headers...)
+		x.Conn.ID = conn
+		return x
+	}
+}
+
+// TestPerConnectionMemoryIsBounded verifies that a connection uses memory only
+// for the limits that its requests match, and that the total stays below
+// maxConnLimiterBytes. Eviction must not reset the limiter of the current
+// request's connection.
+func TestPerConnectionMemoryIsBounded(t *testing.T) {
+	w := newFixture(t)
+	f := w.buildFilter(perConnectionConfig(1000))
+	before := heapAlloc()
+	for id := range uint64(20_000) {
+		sendRequests(1, f, requestFromConn(id+1, "x-path", "/7"))
+	}
+	if used := heapAlloc() - before; used > 20_000*1000 {
+		t.Errorf("20,000 connections that have met one limit of 1,001 take %d bytes each", used/20_000)
+	}
+	for id := range uint64(300) {
+		for user := range 500 {
+			sendRequests(1, f, requestFromConn(id+1, "x-user", fmt.Sprint(user)))
+		}
+		w.expectEqual(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
+	}
+	if used, counted := heapAlloc()-before,
+		f.rateLimitSettings.limiters.connLimiterBytes.Load(); used > 2*maxConnLimiterBytes ||
+		counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
+		t.Errorf("300 connections with 500 users each take %d bytes, and %d are counted", used, counted)
+	}
+	runtime.KeepAlive(f)
+}
+
+func heapAlloc() int64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// BenchmarkNewConnection measures the first request of a connection, which
+// matches one of many limits.
+func BenchmarkNewConnection(b *testing.B) {
+	for _, n := range []int{10, 100, 1000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			f := newFixture(b).buildFilter(perConnectionConfig(n))
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				x := requestFromConn(uint64(i+1), "x-path", "/7")()
+				f.Request(x)
+				x.ResetLocals()
+			}
+		})
+	}
+}

@@ -1,0 +1,149 @@
+package lua
+
+import (
+	"fmt"
+	"hash/maphash"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+const (
+	// maxSourceBytes is the maximum size of a script. A TrafficExtension allows
+	// 64 KiB, but an EnvoyFilter sets no limit.
+	maxSourceBytes = 1 << 20
+	// maxLuaStates limits the number of Lua states for one script on a machine
+	// with many CPUs, because the states share the memory that the script may
+	// retain.
+	maxLuaStates = 8
+	// baseStepLimit is the number of interpreter steps that one call of a
+	// script may use, which is a few tenths of a second. stepsPerBodyByte is
+	// added for each byte of a body that the script receives, which is enough
+	// to parse or hash the body in Lua. Waiting costs no steps.
+	baseStepLimit    = 50_000_000
+	stepsPerBodyByte = 300
+)
+
+// A program is a script together with the Lua states that run it.
+//
+// Like Envoy with its worker threads, a program has a fixed number of states,
+// and all requests on a connection use the same state. A request that waits for
+// a body or an HTTP call does not block other requests on its state.
+type loadedScript struct {
+	source                      string
+	deps                        *deps.Deps
+	hasOnRequest, hasOnResponse bool // the script defines these functions
+	changesBodies               bool // the source mentions setBytes
+	unsupportedNotes            []string
+	stepLimit                   int // baseStepLimit, except in tests
+	// metricBytes is the memory of the script's metrics, limited by
+	// maxStatBytes. It is guarded by scriptStats.mu.
+	metricBytes int
+
+	memory       *memoryAccount
+	connHashSeed maphash.Seed
+	luaStates    []lazyLuaState
+}
+
+// A stateSlot holds a Lua state, which is created when a request first needs
+// it.
+type lazyLuaState struct {
+	loadMu sync.Mutex
+	state  atomic.Pointer[scriptState]
+}
+
+// newProgram returns a program for source. It validates the script by running
+// its top-level code once.
+func newProgram(source string, o *deps.Deps) (*loadedScript, error) {
+	if len(source) > maxSourceBytes {
+		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
+	}
+	p := &loadedScript{
+		source: source, deps: o, changesBodies: strings.Contains(source, "setBytes"), stepLimit: baseStepLimit,
+		memory: &memoryAccount{budget: o.Budget}, connHashSeed: maphash.MakeSeed(),
+		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
+	}
+	// Whether a script is valid must not depend on the current load.
+	s, err := p.newState(&memoryAccount{budget: o.Budget, dryRun: true}, p.noteUnsupported)
+	if err != nil {
+		return nil, err
+	}
+	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
+	runtime.AddCleanup(p, (*memoryAccount).releaseAll, p.memory)
+	return p, nil
+}
+
+// acquireState locks and returns the Lua state that serves conn.
+func (p *loadedScript) acquireState(conn *filter.Conn) (*scriptState, error) {
+	// The remote address identifies the HBONE connection, which is what Envoy
+	// binds to a worker.
+	slot := &p.luaStates[maphash.Comparable(p.connHashSeed, conn.Remote)%uint64(len(p.luaStates))]
+	for {
+		s := slot.state.Load()
+		if s == nil {
+			if err := p.loadStateSlot(slot); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		s.Lock()
+		if !s.retired {
+			return s, nil
+		}
+		s.Unlock()
+		slot.state.CompareAndSwap(s, nil)
+	}
+}
+
+func (p *loadedScript) loadStateSlot(slot *lazyLuaState) error {
+	slot.loadMu.Lock()
+	defer slot.loadMu.Unlock()
+	if slot.state.Load() != nil {
+		return nil
+	}
+	s, err := p.newState(p.memory, nil)
+	slot.state.Store(s)
+	return err
+}
+
+// noteUnsupported adds a note to the program if r refers to an unsupported
+// feature.
+func (p *loadedScript) noteUnsupported(r vm.UndeclaredReference) {
+	const maxNotes = 20
+	problem := r.Unsupported()
+	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {
+		problem = method + " is not supported: " + unsupportedMethods[method]
+	}
+	if problem == "" || len(p.unsupportedNotes) == maxNotes {
+		return
+	}
+	if note := fmt.Sprintf("script line %d: %s", r.Line, problem); !slices.Contains(p.unsupportedNotes, note) {
+		p.unsupportedNotes = append(p.unsupportedNotes, note)
+	}
+}
+
+const noteReturnsEmpty = "it returns an empty value"
+
+// unsupportedMethods maps each method of Envoy's Lua API that has no effect in
+// this proxy to a description of the behavior here.
+var unsupportedMethods = map[string]string{
+	"setUpstreamOverrideHost":       "the load balancer chooses the endpoint",
+	"drainConnectionUponCompletion": "the connection stays open",
+	"setHttp1ReasonPhrase":          "the standard reason phrase is sent",
+	"dynamicTypedMetadata":          "it returns nothing",
+	"validFromPeerCertificate":      "it returns 0",
+	"expirationPeerCertificate":     "it returns 0",
+
+	"serialNumberPeerCertificate": noteReturnsEmpty, "serialNumberPeerCertificateIssuer": noteReturnsEmpty,
+	"sha256PeerCertificateDigest": noteReturnsEmpty, "sha256PeerCertificateIssuerDigest": noteReturnsEmpty,
+	"urlEncodedPemEncodedPeerCertificate":      noteReturnsEmpty,
+	"urlEncodedPemEncodedPeerCertificateChain": noteReturnsEmpty,
+	"issuerPeerCertificate":                    noteReturnsEmpty, "oidsPeerCertificate": noteReturnsEmpty,
+	"oidsLocalCertificate": noteReturnsEmpty,
+}

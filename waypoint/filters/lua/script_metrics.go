@@ -1,0 +1,126 @@
+package lua
+
+import (
+	"errors"
+	"strings"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// scriptStats holds the metrics that scripts create, named http.lua.NAME. All
+// scripts share one namespace. It is safe for concurrent use.
+type scriptStats struct {
+	registry *metrics.Stats
+
+	mu      sync.Mutex
+	isGauge map[string]bool // false for a counter
+}
+
+const (
+	// maxStatBytes limits the memory of the metrics that one script creates. A
+	// script may derive their names from requests, and they are never removed.
+	maxStatBytes = 1 << 20
+	// statOverheadBytes is the memory that a metric uses in addition to its
+	// name, in bytes.
+	statOverheadBytes = 64
+)
+
+var errTooManyStats = errors.New("the script exceeded its limit of 1 MiB for the names of statistics")
+
+func newScriptStats(all *metrics.Stats) *scriptStats {
+	return &scriptStats{registry: all, isGauge: map[string]bool{"executions": false, "errors": false}}
+}
+
+// register records a script's metric and returns its full name. It aborts the
+// script if the name exists with another type or exceeds maxStatBytes.
+func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
+	t.SpendSteps(50 + len(name))
+	name = strings.Map(func(r rune) rune {
+		if r <= ' ' || r == '{' || r == '}' || r == ':' {
+			return '_'
+		}
+		return r
+	}, name)
+	p := runningCall(t).state.program
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch isGauge, known := s.isGauge[name]; {
+	case known && isGauge != gauge:
+		abortf("statistic %.100q already exists with another type", name)
+	case !known && p.metricBytes+len(name)+statOverheadBytes > maxStatBytes:
+		vm.Abort(errTooManyStats)
+	case !known:
+		s.isGauge[strings.Clone(name)] = gauge
+		p.metricBytes += len(name) + statOverheadBytes
+	}
+	return "http.lua." + name
+}
+
+// A histogram is a script's histogram metric. It keeps only the sum and the
+// number of the recorded values.
+type histogram struct{ sum, count *metrics.Counter }
+
+// statsMethods returns the methods of handle:stats().
+func statsMethods() vm.Library {
+	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
+		s := receiverData[*scriptStats](t)
+		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
+	}
+	return vm.Library{
+		"counter": func(t *vm.Thread) int { return runningCall(t).pushObject(t, counterClass, counter(t, "")) },
+		"gauge": func(t *vm.Thread) int {
+			s := receiverData[*scriptStats](t)
+			return runningCall(t).pushObject(t, gaugeClass, s.registry.Gauge(s.register(t, t.CheckString(2), true)))
+		},
+		"histogram": func(t *vm.Thread) int {
+			switch unit := t.OptString(3, "unspecified"); unit {
+			case "ms", "milliseconds", "microseconds", "nanoseconds", "bytes", "unspecified":
+			default:
+				t.Errorf("invalid histogram unit '%.100s'", unit)
+			}
+			return runningCall(t).pushObject(t, histogramClass, histogram{counter(t, "_sum"), counter(t, "_count")})
+		},
+	}
+}
+
+// amountArg returns the argument by which a metric changes. It raises an error
+// if the argument is negative.
+func metricDeltaArg(t *vm.Thread) int64 {
+	n := int64(t.CheckNumber(2))
+	if n < 0 {
+		t.Errorf("the amount must be non-negative")
+	}
+	return n
+}
+
+func counterMethods() vm.Library {
+	of := receiverData[*metrics.Counter]
+	return vm.Library{
+		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
+		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
+	}
+}
+
+func gaugeMethods() vm.Library {
+	of := receiverData[*metrics.Gauge]
+	return vm.Library{
+		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
+		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(metricDeltaArg(t)); return 0 },
+		"sub":   func(t *vm.Thread) int { of(t).Add(-metricDeltaArg(t)); return 0 },
+		"set":   func(t *vm.Thread) int { of(t).Set(uint64(metricDeltaArg(t))); return 0 },
+		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
+	}
+}
+
+func histogramMethods() vm.Library {
+	return vm.Library{"recordValue": func(t *vm.Thread) int {
+		h := receiverData[histogram](t)
+		h.sum.Add(uint64(metricDeltaArg(t)))
+		h.count.Inc()
+		return 0
+	}}
+}

@@ -1,0 +1,393 @@
+package vm
+
+import (
+	"fmt"
+)
+
+// A Thread is a Lua call stack. It is either a task that the host runs or a
+// coroutine of the script. It is also the argument of a [Native].
+type Thread struct {
+	*State
+	stack  []Value
+	frames []frame
+	// top is the first free stack slot while a Native runs. After a call or
+	// "..." with a variable number of results, it is the end of those values.
+	top int
+	// base and args locate the arguments of the running Native.
+	base, argCount int
+
+	task   *Thread // the task that last resumed this thread
+	status threadStatus
+	// nativeCalls is the number of natives that are waiting in [Thread.Call].
+	// The thread cannot yield while it is positive.
+	nativeCalls int
+	// yieldedValueCount is the number of values that the last yield left below
+	// top.
+	yieldedValueCount int
+	temporaryBytes    int // see ChargeScratch
+	gcMark            uint32
+
+	// These fields are used only by tasks.
+	hostData               any
+	retainedBytes          int  // see ChargeRetained
+	allocatedBytes         int  // bytes, in total
+	visibleToScript        bool // the script has a reference to the task
+	nextTask, previousTask *Thread
+}
+
+type threadStatus uint8
+
+const (
+	statusSuspended threadStatus = iota
+	statusRunning
+	statusNormal // it has resumed another coroutine
+	statusDead
+)
+
+// A frame is an active function call. Its positions are indexes into the
+// thread's stack.
+type frame struct {
+	fn           *function
+	functionSlot int32 // where the function was when it was called
+	base         int32 // register 0, or the first argument of a Native
+	pc           int32 // the next instruction
+	varargCount  int32 // how many extra arguments lie just below base
+	// lastConcatSlot is the stack slot of the last operand of a concatenation
+	// that a metamethod has interrupted, or 0 if there is none.
+	lastConcatSlot int32
+	resultTarget   resultTarget
+	catchMode      errorCatchMode
+}
+
+// A resultTarget describes where the results of a call are stored and how the
+// caller continues.
+type resultTarget struct {
+	firstSlot    int32
+	wantedCount  int32 // or allResults
+	continuation continuation
+}
+
+const allResults = -1
+
+// A continuation is the work that remains for the caller when a call returns.
+// It replaces Go code after the call, because Go code could not be suspended by
+// a yield.
+type continuation uint8
+
+const (
+	thenContinue    continuation = iota
+	thenFinishPcall              // the caller is pcall, and returns true and the results
+	// thenSkipIfTrue means that the caller is in a comparison, and skips its
+	// jump if the result is truthy.
+	thenSkipIfTrue
+	// thenSkipIfFalse is like thenSkipIfTrue, with the opposite condition.
+	thenSkipIfFalse
+	thenConcat // the caller resumes its concatenation
+)
+
+type errorCatchMode uint8
+
+const (
+	unprotected errorCatchMode = iota
+	protectedByPcall
+	protectedByXpcall // the handler is at the frame's base
+)
+
+// resultsPending is returned by a Native that has yielded or has started
+// another call.
+const resultsPending = -1
+
+const (
+	// maxStackSlots and maxFrames allow at least the recursion that fits into
+	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
+	maxStackSlots = 1 << 17
+	maxFrames     = 24_000
+	// maxGoStackDepth limits recursion on the Go stack. bytesPerDepth is an
+	// estimate of the stack memory that one level uses.
+	maxGoStackDepth      = 1000
+	bytesPerGoStackLevel = 2 << 10
+	// stepsPerError is the number of steps charged for the Go panic that raises
+	// an error.
+	stepsPerError = 300
+)
+
+// stackExtent returns the end of the part of the stack that is in use.
+func (t *Thread) usedStackSlots() int {
+	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
+		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registerCount)
+	}
+	return t.top
+}
+
+// ensureStack grows the stack to at least n slots.
+func (t *Thread) ensureStack(n int) {
+	if n > len(t.stack) {
+		t.growStack(n)
+	}
+}
+
+func (t *Thread) growStack(n int) {
+	if n > maxStackSlots {
+		t.raiseStackOverflow()
+	}
+	size := min(max(n+4, 2*len(t.stack)), maxStackSlots)
+	t.chargeAllocation(size * valueSize)
+	stack := make([]Value, size)
+	copy(stack, t.stack)
+	t.stack = stack
+}
+
+func (t *Thread) growFrames() {
+	if len(t.frames) >= maxFrames {
+		t.raiseStackOverflow()
+	}
+	size := min(max(2*len(t.frames), 4), maxFrames)
+	t.chargeAllocation(size * frameSize)
+	t.frames = append(make([]frame, 0, size), t.frames...)
+}
+
+func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
+
+// enterCall calls the value in the given stack slot with the args values that
+// follow it. A Native runs immediately. A Lua function only gets a frame, which
+// the interpreter loop then runs.
+func (t *Thread) enterCall(slot, args int, results resultTarget) {
+	t.top = slot + 1 + args
+	fn := t.stack[slot].function()
+	if fn == nil {
+		fn = t.insertCallHandler(slot)
+		args++
+	}
+	if len(t.frames) == cap(t.frames) {
+		t.growFrames()
+	}
+	base, varargs := slot+1, 0
+	p := fn.proto
+	if p != nil {
+		t.ensureStack(t.top + p.registerCount)
+		if args < p.paramCount {
+			clear(t.stack[t.top : base+p.paramCount])
+		} else if p.variadic {
+			copy(t.stack[t.top:], t.stack[base:base+p.paramCount])
+			base, varargs = t.top, args-p.paramCount
+		}
+	}
+	t.frames = t.frames[:len(t.frames)+1]
+	f := &t.frames[len(t.frames)-1]
+	f.fn, f.functionSlot, f.base, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
+	f.lastConcatSlot, f.resultTarget, f.catchMode = 0, results, unprotected
+	if p != nil {
+		return
+	}
+	t.base, t.argCount = base, args
+	scratch := t.temporaryBytes
+	t.remainingSteps -= 4
+	n := fn.native(t)
+	t.temporaryBytes = scratch
+	if n != resultsPending {
+		t.returnFromCall(t.top-n, n)
+	}
+}
+
+// insertCallHandler puts the __call metamethod in front of the value at slot.
+func (t *Thread) insertCallHandler(slot int) *function {
+	v := t.stack[slot]
+	handler := t.metamethod(v, eventCall)
+	if handler.function() == nil {
+		t.typeError(v, "call", 0)
+	}
+	t.Push(Value{})
+	copy(t.stack[slot+1:t.top], t.stack[slot:])
+	t.stack[slot] = handler
+	return handler.function()
+}
+
+// returnFromCall pops the top frame and delivers the n results that start at
+// stack slot first.
+func (t *Thread) returnFromCall(first, n int) {
+	for {
+		to := t.frames[len(t.frames)-1].resultTarget
+		t.frames = t.frames[:len(t.frames)-1]
+		at, want := int(to.firstSlot), int(to.wantedCount)
+		if want == allResults {
+			want = n
+			t.remainingSteps -= n / 4
+		}
+		for i := range want {
+			if i < n {
+				t.stack[at+i] = t.stack[first+i]
+			} else {
+				t.stack[at+i] = Value{}
+			}
+		}
+		t.top = at + want
+		switch to.continuation {
+		case thenFinishPcall:
+			t.stack[at-1] = Bool(true)
+			first, n = at-1, n+1
+			continue
+		case thenSkipIfTrue, thenSkipIfFalse:
+			if t.stack[at].Truthy() == (to.continuation == thenSkipIfTrue) {
+				t.frames[len(t.frames)-1].pc++
+			}
+		case thenConcat:
+			caller := &t.frames[len(t.frames)-1]
+			caller.pc--
+			caller.lastConcatSlot = to.firstSlot
+		}
+		return
+	}
+}
+
+// run calls the function start, and then executes Lua code until the call stack
+// has shrunk to floor frames or the thread yields. It handles the errors that a
+// pcall in a higher frame catches. It returns any other error and leaves the
+// frames in place.
+func (t *Thread) run(floor int, start func()) *Error {
+	nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.temporaryBytes
+	err := t.runRecovering(floor, start)
+	for err != nil && err.AbortReason == nil {
+		catcher := len(t.frames) - 1
+		for catcher >= floor && t.frames[catcher].catchMode == unprotected {
+			catcher--
+		}
+		if catcher < floor {
+			break
+		}
+		t.nativeCalls, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+		value := err.value
+		err = t.runRecovering(floor, func() { t.catchError(catcher, value) })
+	}
+	return err
+}
+
+func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
+	defer func() {
+		switch r := recover().(type) {
+		case nil:
+		case *Error:
+			err = r
+			t.remainingSteps -= stepsPerError
+		default:
+			err = &Error{AbortReason: fmt.Errorf("%w: %v", ErrInternal, r)}
+		}
+	}()
+	start()
+	t.execute(floor)
+	return nil
+}
+
+// catchError makes the pcall or xpcall in frame i return false and the error
+// value.
+func (t *Thread) catchError(i int, value Value) {
+	base, how := int(t.frames[i].base), t.frames[i].catchMode
+	t.frames[i].catchMode = unprotected
+	if how == protectedByXpcall {
+		// The handler runs on top of the failed calls, so that it can produce a
+		// traceback. If they have filled the stack, half of them make room.
+		full := t.top > maxStackSlots/2 || len(t.frames) > maxFrames/2
+		if keep := (i + 1 + len(t.frames)) / 2; full && keep < len(t.frames) {
+			t.frames, t.top = t.frames[:keep], int(t.frames[keep].functionSlot)
+		}
+		t.top = t.usedStackSlots()
+		nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.temporaryBytes
+		var err *Error
+		if value, err = t.tryCall(t.stack[base], value); err != nil {
+			if err.AbortReason != nil {
+				panic(err)
+			}
+			t.nativeCalls, t.goStackDepth, t.temporaryBytes = nested, depth, scratch
+			value = t.String("error in error handling")
+		}
+	}
+	t.frames, t.top = t.frames[:i+1], base
+	t.Push(Bool(false))
+	t.Push(value)
+	t.returnFromCall(base, 2)
+}
+
+// incDepth accounts for one more level of recursion on the Go stack. It aborts
+// the task if the depth exceeds maxGoStackDepth.
+func (t *Thread) incGoStackDepth() {
+	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
+		Abort(ErrNestingLimit)
+	}
+	t.SpendSteps(10)
+	if t.goStackDepth > 16 {
+		t.chargeAllocation(bytesPerGoStackLevel)
+	}
+	t.temporaryBytes += bytesPerGoStackLevel
+}
+
+func (t *Thread) decGoStackDepth() {
+	t.goStackDepth--
+	t.temporaryBytes -= bytesPerGoStackLevel
+}
+
+// Call calls fn from a [Native] and returns its first result. The thread cannot
+// yield until Call returns.
+func (t *Thread) Call(fn Value, args ...Value) Value {
+	v, err := t.tryCall(fn, args...)
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
+	slot := t.top
+	t.Push(fn)
+	for _, v := range args {
+		t.Push(v)
+	}
+	return t.tryCallPushed(slot)
+}
+
+// tryCallPushed calls the function in the given stack slot with the values that
+// were pushed after it, and pops the function and those values. It returns the
+// first result or the error.
+func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
+	base, args := t.base, t.argCount
+	t.incGoStackDepth()
+	t.nativeCalls++
+	start := func() { t.enterCall(slot, t.top-slot-1, resultTarget{firstSlot: int32(slot), wantedCount: 1}) }
+	if err := t.run(len(t.frames), start); err != nil {
+		return Value{}, err
+	}
+	t.nativeCalls--
+	t.decGoStackDepth()
+	t.base, t.argCount, t.top = base, args, slot
+	return t.stack[slot], nil
+}
+
+// resume runs t until it yields, returns or fails. The function push pushes the
+// values that are passed to t. Afterwards, the t.yieldedValueCount values below
+// t.top are the values that t yielded or returned.
+func (t *Thread) resume(push func()) *Error {
+	previous, depth := t.runningThread, t.goStackDepth
+	t.runningThread, t.status = t, statusRunning
+	err := t.run(0, func() {
+		first := t.top
+		push()
+		if len(t.frames) > 0 {
+			t.returnFromCall(first, t.top-first)
+		} else if t.top > 0 {
+			t.enterCall(0, t.top-1, resultTarget{wantedCount: allResults})
+		}
+	})
+	t.runningThread, t.goStackDepth = previous, depth
+	if t.status != statusSuspended {
+		t.status, t.yieldedValueCount = statusDead, t.top
+	}
+	return err
+}
+
+// Yield suspends the thread with the last n values that were pushed. A Native
+// must return its result.
+func (t *Thread) Yield(n int) int {
+	if t.nativeCalls > 0 {
+		t.Errorf("attempt to yield across C-call boundary")
+	}
+	t.status, t.yieldedValueCount = statusSuspended, n
+	return resultsPending
+}

@@ -1,0 +1,332 @@
+package vm
+
+import (
+	"strings"
+	"unsafe"
+)
+
+// Go's garbage collector frees a state's objects, but it cannot report how much
+// of the heap belongs to one state. The state therefore adds up its
+// allocations. When the sum exceeds what it has reserved from its Budget, it
+// walks its objects to measure how much is still reachable, and adjusts the
+// reservation. The reservation includes headroom in proportion to the reachable
+// memory, so the cost of measuring is proportional to the bytes allocated.
+
+// A Budget is the pool from which a [State] reserves its memory.
+type Budget interface {
+	// Reserve reserves n more bytes. It returns false if they are not
+	// available.
+	Reserve(n int) bool
+	// Release returns n reserved bytes to the budget.
+	Release(n int)
+}
+
+// The sizes of objects in bytes, without their variable parts.
+const (
+	valueSize      = int(unsafe.Sizeof(Value{}))
+	stringSize     = int(unsafe.Sizeof(luaString{}))
+	tableSize      = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
+	tableEntrySize = int(unsafe.Sizeof(tableEntry{}))
+	functionSize   = int(unsafe.Sizeof(function{})) + 8
+	nativeSize     = 32 // an estimate for the Go closure
+	cellSize       = int(unsafe.Sizeof(upvalueCell{}))
+	userdataSize   = int(unsafe.Sizeof(Userdata{})) + 8
+	threadSize     = int(unsafe.Sizeof(Thread{}))
+	frameSize      = int(unsafe.Sizeof(frame{}))
+)
+
+// unreservedSlackBytes is the number of bytes that a state may allocate beyond
+// its reservation. It lets small scripts keep running while large requests have
+// exhausted the budget.
+const unreservedSlackBytes = 32 << 10
+
+// A memoryAccount tracks the memory of a State. All sizes are in bytes.
+type memoryAccount struct {
+	budget              Budget
+	reservedBytes       int
+	reachableBytes      int // reachable at the last measurement
+	persistentBytes     int // the part of live that does not depend on a task
+	usedBytes           int // live plus later allocations
+	totalAllocatedBytes int // allocated since the state was created
+	// closedTaskBytes is the memory allocated by the tasks that were closed
+	// since the last measurement.
+	closedTaskBytes int
+	markEpoch       uint32
+}
+
+// alloc counts n bytes that are about to be allocated. It aborts the running
+// task if the budget cannot cover them.
+func (s *State) chargeAllocation(n int) {
+	s.totalAllocatedBytes += n
+	if s.usedBytes += n; s.usedBytes > s.reservedBytes+unreservedSlackBytes && s.runningThread != nil {
+		s.remeasureAndReserve(n)
+	}
+}
+
+func (s *State) remeasureAndReserve(n int) {
+	s.measureReachableMemory()
+	if !s.adjustReservation(s.reachableBytes + n) {
+		Abort(ErrMemoryLimit)
+	}
+	s.usedBytes += n
+}
+
+// reserveFor adjusts the reservation so that it covers need bytes, with
+// headroom. It returns false if the memory is not available.
+func (s *State) adjustReservation(need int) bool {
+	small := need < 4*unreservedSlackBytes && need < s.reservedBytes+unreservedSlackBytes/2
+	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
+}
+
+func (s *State) setReservation(total int) bool {
+	if total <= s.reservedBytes {
+		s.budget.Release(s.reservedBytes - total)
+	} else if !s.budget.Reserve(total - s.reservedBytes) {
+		return false
+	}
+	s.reservedBytes = total
+	return true
+}
+
+// RetainsMoreThan reports whether more than limit bytes are reachable from the
+// globals, and therefore outlive all tasks. It notices growth only after the
+// state has measured its memory.
+func (s *State) RetainsMoreThan(limit int) bool {
+	if s.persistentBytes > limit {
+		// The script may have dropped the data since.
+		s.measureReachableMemory()
+	}
+	return s.persistentBytes > limit
+}
+
+// measure finds the reachable memory and clears the entries of weak tables that
+// refer to unreachable objects.
+func (s *State) measureReachableMemory() {
+	s.markEpoch++
+	w := heapWalker{
+		markEpoch: s.markEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeKey: s.eventNames[eventMode],
+		grayObjects: s.spareGrayList,
+	}
+	w.markValue(s.globals.Value())
+	w.markValue(s.Registry.Value())
+	for _, meta := range s.typeMetatables {
+		w.markTable(meta)
+	}
+	w.visitGrayObjects()
+	s.persistentBytes = w.reachableBytes
+	for t := s.tasks; t != nil; t = t.nextTask {
+		w.markValue(t.value())
+	}
+	w.visitGrayObjects()
+	w.clearWeakEntries()
+	if s.lastConcat != nil && s.lastConcat.gcMark != s.markEpoch {
+		s.lastConcat, s.lastConcatBuf = nil, nil
+	}
+	if cap(w.grayObjects) <= 256 {
+		clear(w.grayObjects[:cap(w.grayObjects)])
+		s.spareGrayList = w.grayObjects
+	} else {
+		s.spareGrayList = nil
+	}
+	s.reachableBytes, s.usedBytes, s.closedTaskBytes = w.reachableBytes, w.reachableBytes, 0
+	s.remainingSteps -= w.visitedCount / 4
+}
+
+// A heapWalker marks the reachable Lua objects and adds up their sizes.
+type heapWalker struct {
+	markEpoch      uint32
+	modeKey        Value   // the string "__mode"
+	grayObjects    []Value // marked objects whose references have not been followed
+	weakTables     []*Table
+	reachableBytes int
+	visitedCount   int
+}
+
+// gcMarkOf returns a pointer to the field in which a [heapWalker] marks v as
+// reachable. It returns nil if v is not an object that can refer to other
+// objects.
+func gcMarkOf(v Value) *uint32 {
+	switch v.Kind() {
+	case KindTable:
+		return &v.Table().gcMark
+	case KindFunction:
+		return &v.function().gcMark
+	case KindUserdata:
+		return &v.Userdata().gcMark
+	case KindThread:
+		return &v.thread().gcMark
+	case kindCell:
+		return &v.cell().gcMark
+	}
+	return nil
+}
+
+func (w *heapWalker) markValue(v Value) {
+	w.visitedCount++
+	if s := v.str(); s != nil {
+		if s.gcMark != w.markEpoch {
+			s.gcMark = w.markEpoch
+			w.reachableBytes += stringSize + s.size
+		}
+	} else if mark := gcMarkOf(v); mark != nil && *mark != w.markEpoch {
+		*mark = w.markEpoch
+		w.grayObjects = append(w.grayObjects, v)
+	}
+}
+
+func (w *heapWalker) markTable(t *Table) {
+	if t != nil {
+		w.markValue(t.Value())
+	}
+}
+
+func (w *heapWalker) visitGrayObjects() {
+	for len(w.grayObjects) > 0 {
+		v := w.grayObjects[len(w.grayObjects)-1]
+		w.grayObjects = w.grayObjects[:len(w.grayObjects)-1]
+		switch v.Kind() {
+		case KindTable:
+			w.visitTable(v.Table())
+		case KindFunction:
+			w.visitFunction(v.function())
+		case KindUserdata:
+			w.reachableBytes += userdataSize + v.Userdata().Size
+			w.markTable(v.Userdata().Meta)
+		case KindThread:
+			w.visitThread(v.thread())
+		case kindCell:
+			w.reachableBytes += cellSize
+			w.markValue(v.cell().v)
+		}
+	}
+}
+
+func (w *heapWalker) visitTable(t *Table) {
+	w.reachableBytes += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
+	var weakKeys, weakValues bool
+	if t.meta != nil {
+		w.markTable(t.meta)
+		if mode := t.meta.Get(w.modeKey).str(); mode != nil && len(mode.text) < 16 {
+			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
+			w.weakTables = append(w.weakTables, t)
+		}
+	}
+	follow := func(v Value, weak bool) {
+		if !weak || gcMarkOf(v) == nil {
+			w.markValue(v)
+		}
+	}
+	for _, v := range t.array {
+		follow(v, weakValues)
+	}
+	for i := range t.entries {
+		follow(t.entries[i].key, weakKeys)
+		follow(t.entries[i].value, weakValues)
+	}
+}
+
+func (w *heapWalker) visitFunction(f *function) {
+	w.reachableBytes += functionSize + 8*len(f.upvalues)
+	w.markTable(f.env)
+	for _, c := range f.upvalues {
+		w.markValue(c.value())
+	}
+	if f.proto == nil {
+		w.reachableBytes += nativeSize
+		return
+	}
+	w.visitProto(f.proto)
+}
+
+// visitProto counts p and its nested functions. The parser's limit on nesting
+// bounds the recursion.
+func (w *heapWalker) visitProto(p *funcProto) {
+	if p.gcMark == w.markEpoch {
+		return
+	}
+	p.gcMark = w.markEpoch
+	w.reachableBytes += p.sizeBytes
+	for _, v := range p.constants {
+		w.markValue(v)
+	}
+	for _, child := range p.children {
+		w.visitProto(child)
+	}
+}
+
+func (w *heapWalker) visitThread(t *Thread) {
+	w.reachableBytes += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize +
+		t.temporaryBytes + t.retainedBytes
+	end := min(t.usedStackSlots(), len(t.stack))
+	for _, v := range t.stack[:end] {
+		w.markValue(v)
+	}
+	// Leftovers would keep uncounted objects alive.
+	clear(t.stack[end:])
+	for i := range t.frames {
+		w.markValue(t.frames[i].fn.value())
+	}
+	clear(t.frames[len(t.frames):cap(t.frames)])
+}
+
+func (w *heapWalker) clearWeakEntries() {
+	unreachable := func(v Value) bool {
+		mark := gcMarkOf(v)
+		return mark != nil && *mark != w.markEpoch
+	}
+	for _, t := range w.weakTables {
+		for i, v := range t.array {
+			if unreachable(v) {
+				t.array[i] = Value{}
+			}
+		}
+		t.trimArray()
+		for i := range t.entries {
+			if e := &t.entries[i]; unreachable(e.key) {
+				e.key, e.value = Value{}, Value{}
+			} else if unreachable(e.value) {
+				e.value = Value{}
+			}
+		}
+	}
+}
+
+// ChargeScratch counts n bytes that the running [Native] holds outside of Lua
+// values. The bytes stay counted until the Native returns.
+func (t *Thread) ChargeTemporaryMemory(n int) {
+	t.chargeAllocation(n)
+	t.temporaryBytes += n
+}
+
+// ChargeRetained counts n bytes that the host holds until the task is closed. A
+// negative n undoes an earlier call.
+func (t *Thread) ChargeTaskMemory(n int) {
+	t.chargeAllocation(max(n, 0))
+	t.task.retainedBytes += n
+}
+
+// A stringBuilder builds a string inside a Native, and counts its memory.
+type stringBuilder struct {
+	t     *Thread
+	bytes []byte
+}
+
+func (b *stringBuilder) write(text string) {
+	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
+		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
+		b.t.ChargeTemporaryMemory(size)
+		b.t.temporaryBytes -= cap(b.bytes)
+		b.bytes = append(make([]byte, 0, size), b.bytes...)
+	}
+	b.t.SpendSteps(1 + len(text)/bytesPerStep)
+	b.bytes = append(b.bytes, text...)
+}
+
+// finish returns the built string as a Lua value. The builder must not be used
+// afterwards.
+func (b *stringBuilder) finish() Value {
+	if len(b.bytes) < 256 {
+		return b.t.Bytes(b.bytes)
+	}
+	return adoptString(b.bytes)
+}

@@ -1,0 +1,207 @@
+package vm
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// This file has the methods with which a Native reads its arguments, returns
+// results and raises errors. Arguments are numbered from 1.
+
+// Arg returns argument i of the running [Native], counted from 1. It returns
+// Lua's nil if there is no such argument.
+func (t *Thread) Arg(i int) Value {
+	if i > t.argCount {
+		return Value{}
+	}
+	return t.stack[t.base+i-1]
+}
+
+// Push pushes a result on the stack. A value on the stack also counts as
+// reachable, so a Native pushes a table before filling it.
+func (t *Thread) Push(v Value) {
+	if t.top >= len(t.stack) {
+		t.growStack(t.top + 1)
+	}
+	t.stack[t.top] = v
+	t.top++
+}
+
+// Return pushes the values and returns their number.
+func (t *Thread) Return(values ...Value) int {
+	for _, v := range values {
+		t.Push(v)
+	}
+	return len(values)
+}
+
+// CheckAny returns argument i, which may be nil but must be present.
+func (t *Thread) CheckAny(i int) Value {
+	if i > t.argCount {
+		t.ArgError(i, "value expected")
+	}
+	return t.Arg(i)
+}
+
+// CheckString returns argument i, which must be a string or a number.
+func (t *Thread) CheckString(i int) string {
+	text, ok := t.Arg(i).AsString()
+	if !ok {
+		t.ArgTypeError(i, "string")
+	}
+	return text
+}
+
+// OptString is like CheckString, but returns fallback for nil.
+func (t *Thread) OptString(i int, fallback string) string {
+	if t.Arg(i).IsNil() {
+		return fallback
+	}
+	return t.CheckString(i)
+}
+
+// CheckNumber returns argument i, which must be a number or a numeric string.
+func (t *Thread) CheckNumber(i int) float64 {
+	v := t.Arg(i)
+	if v.isNumber() {
+		return v.float()
+	}
+	n, ok := t.toNumber(v)
+	if !ok {
+		t.ArgTypeError(i, "number")
+	}
+	return n
+}
+
+// CheckInt is like CheckNumber, but truncates the number to an int32.
+func (t *Thread) CheckInt(i int) int { return toInt(t.CheckNumber(i)) }
+
+// OptInt is like CheckInt, but returns fallback for nil.
+func (t *Thread) OptInt(i, fallback int) int {
+	if t.Arg(i).IsNil() {
+		return fallback
+	}
+	return t.CheckInt(i)
+}
+
+// CheckTable returns argument i, which must be a table.
+func (t *Thread) CheckTable(i int) *Table { return t.checkKind(i, KindTable).Table() }
+
+func (t *Thread) checkKind(i int, k Kind) Value {
+	v := t.Arg(i)
+	if v.Kind() != k {
+		t.ArgTypeError(i, k.String())
+	}
+	return v
+}
+
+// toNumber is like [Value.Float], but charges steps for parsing a string.
+func (t *Thread) toNumber(v Value) (float64, bool) {
+	if s := v.str(); s != nil {
+		t.SpendSteps(10 + len(s.text))
+	}
+	return v.Float()
+}
+
+// ArgTypeError raises the error for an argument of the wrong type.
+func (t *Thread) ArgTypeError(i int, expected string) {
+	got := "no value"
+	if i <= t.argCount {
+		got = t.Arg(i).Kind().String()
+	}
+	t.ArgError(i, expected+" expected, got "+got)
+}
+
+// ArgError raises the error for an invalid argument.
+func (t *Thread) ArgError(i int, problem string) {
+	kind, name, found := strings.Cut(t.operandName(1, 0), " ")
+	if !found {
+		name = "'?'"
+	}
+	if kind == "method" {
+		if i--; i == 0 {
+			t.Errorf("calling %s on bad self", name)
+		}
+	}
+	t.Errorf("bad argument #%d to %s (%s)", i, name, problem)
+}
+
+// Raise raises v as an error.
+func (t *Thread) Raise(v Value) { panic(&Error{value: v}) }
+
+// Errorf raises an error from a Native, with the position of its caller.
+func (t *Thread) Errorf(format string, args ...any) {
+	t.Raise(t.String(t.positionAt(1) + fmt.Sprintf(format, args...)))
+}
+
+// Unsupported is like Errorf, but marks the error as caused by a feature that
+// Envoy has and this interpreter lacks.
+func (t *Thread) RaiseUnsupported(format string, args ...any) {
+	panic(&Error{value: t.String(t.positionAt(1) + fmt.Sprintf(format, args...)), Unsupported: true})
+}
+
+// runtimeError raises an error from the instruction that is being executed.
+func (t *Thread) runtimeError(format string, args ...any) {
+	t.Raise(t.String(t.positionAt(0) + fmt.Sprintf(format, args...)))
+}
+
+// typeError raises the Lua error for a value v whose type does not support an
+// operation, which the argument action names. The argument operand is 0 or 1 if
+// v is that operand of the current instruction, and noOperand otherwise.
+func (t *Thread) typeError(v Value, action string, operand int) {
+	if name := t.operandName(0, operand); name != "" {
+		t.runtimeError("attempt to %s %s (a %s value)", action, name, v.Kind())
+	}
+	t.runtimeError("attempt to %s a %s value", action, v.Kind())
+}
+
+const noOperand = -1
+
+// frameAt returns the frame that is level calls below the top one, or nil.
+func (t *Thread) frameAt(level int) *frame {
+	if level < 0 || level >= len(t.frames) {
+		return nil
+	}
+	return &t.frames[len(t.frames)-1-level]
+}
+
+// currentPos returns the source position of the frame's current instruction. It
+// returns nil if f is nil or belongs to a Native.
+func (f *frame) currentPos() *sourcePos {
+	if f == nil || f.fn.proto == nil {
+		return nil
+	}
+	return &f.fn.proto.positions[max(f.pc-1, 0)]
+}
+
+// operandName describes an operand of the current instruction at a level of the
+// stack, for example as "local 'x'". It returns "" if the operand has no name.
+func (t *Thread) operandName(level, operand int) string {
+	f := t.frameAt(level)
+	if o := f.currentPos(); o != nil && operand != noOperand {
+		return f.fn.proto.operandNames[o.operandNameIndexes[operand]]
+	}
+	return ""
+}
+
+// positionAt returns "chunk:line: " for the given level of the call stack, or
+// "" if that level is not a Lua function.
+func (t *Thread) positionAt(level int) string {
+	f := t.frameAt(level)
+	if o := f.currentPos(); o != nil {
+		return f.fn.proto.chunkName + ":" + strconv.Itoa(int(o.line)) + ": "
+	}
+	return ""
+}
+
+// position returns "chunk:line: " for the innermost Lua function on the call
+// stack, or "" if there is none.
+func (t *Thread) position() string {
+	for level := range t.frames {
+		if where := t.positionAt(level); where != "" {
+			return where
+		}
+	}
+	return ""
+}

@@ -1,0 +1,84 @@
+package rbac
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	rules "github.com/gowaypoint/gowaypoint/authz/rbac"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+)
+
+// Network returns the compiler for the network RBAC filter.
+//
+// The filter decides before the upstream connection is opened. Envoy decides at
+// the client's first byte, by which time the server of a server-first protocol
+// has already sent its greeting.
+func Network(o Options) filter.Compiler[filter.Network] {
+	o = o.withDefaults()
+	return filter.Compiler[filter.Network]{
+		New: func(name string, config proto.Message) (filter.Network, error) {
+			c, ok := config.(*networkv3.RBAC)
+			if !ok {
+				return nil, fmt.Errorf("expected a network RBAC filter configuration, but got %T", config)
+			}
+			compiled, err := rules.FromNetwork(c)
+			if err != nil {
+				return nil, err
+			}
+			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
+			return &networkFilter{newFilterBase(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
+		},
+	}
+}
+
+type networkFilter struct {
+	rbacFilterCore
+	needsServerName bool
+}
+
+// ReadsServerName implements [filter.ServerNameReader].
+func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
+
+func (f *networkFilter) Notes() []string {
+	notes := slices.Clone(f.Filter.Notes)
+	if f.Shadow != nil && f.ShadowRulesStatPrefix != extAuthzStatPrefix {
+		notes = append(notes,
+			"shadow rules: results are counted in metrics but are not available to access logs as dynamic metadata")
+	}
+	return notes
+}
+
+// tcpPortHint is appended to the logged reason for a denied connection. It
+// explains why a policy with HTTP conditions can deny all connections to a TCP
+// port. istiod drops such rules from ALLOW policies, and keeps them without
+// their HTTP conditions in DENY policies.
+const tcpPortHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
+
+// Connect evaluates the policies for the connection c. It returns nil if the
+// connection is allowed.
+func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
+	if f.Enforced == nil && f.Shadow == nil {
+		return nil
+	}
+	q := newConnQuery(c)
+	defer q.release()
+	if f.Shadow != nil {
+		f.evaluateShadowRules(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
+	}
+	if f.Enforced == nil {
+		return nil
+	}
+	d, v := f.enforcedOutcomes.decideAndCount(q)
+	f.recordDecision(q, &f.policySets, &d, v, &c.Authz, c.NeededLogDetails)
+	if d.Allowed {
+		return nil
+	}
+	f.denials.logDenial(q, v, cmp.Or(c.Authz.Detail, v.Reason())+tcpPortHint, nil)
+	return &filter.Denial{Details: d.Details, Delay: f.DelayDeny}
+}

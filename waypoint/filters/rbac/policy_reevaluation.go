@@ -1,0 +1,50 @@
+package rbac
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// dryRunPrefix is the start of the stat prefix that istiod uses for dry-run
+// policies.
+const dryRunPrefix = "istio_dry_run_"
+
+var (
+	_ filter.Policy = (*httpFilter)(nil)
+	_ filter.Policy = (*networkFilter)(nil)
+)
+
+// MarksRequests implements [filter.Policy]. Shadow rules other than Istio's dry
+// runs are assumed to select requests for a later filter.
+func (j *rbacFilterCore) MarksRequests() bool {
+	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunPrefix)
+}
+
+// Reevaluate implements [filter.Policy]. It logs a denial, so that the operator
+// can see why a stream or session was reset.
+func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
+	if j.Enforced == nil {
+		return nil, true
+	}
+	var q *authzQuery
+	if x.Request != nil {
+		q = newRequestQuery(x)
+	} else {
+		q = newConnQuery(x.Conn)
+	}
+	defer q.release()
+	d := decideWithSNIVariants(j.Enforced, &q.request)
+	if q.usedRouteMetadata || stale && q.usedFilterOutput {
+		return nil, false
+	}
+	if d.Allowed {
+		return nil, true
+	}
+	v := j.enforcedOutcomes.lookup(&d)
+	reason := j.denials.explainDecision(j.Enforced, q, q.startTime())
+	j.denials.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
+	return &filter.Denial{Details: d.Details, Authz: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}}, true
+}

@@ -1,0 +1,200 @@
+package wasm
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"sync"
+
+	"github.com/tetratelabs/wazero/experimental"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
+)
+
+// defaultMemoryLimit is the limit that is assumed for a process without a
+// memory limit. It is the limit that Istio gives to a waypoint.
+const defaultMemoryLimit = 1 << 30
+
+// instanceOverhead estimates the memory that an instance needs in addition to
+// its linear memory and its tables. Most of it is a call stack for each
+// callback.
+const instanceOverhead = 256 << 10
+
+// estimateCompileMemory estimates the peak memory for compiling a module of the
+// given length, and the memory that the compiled module keeps. The factors were
+// measured with plugins written in Rust and Go.
+func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained int64) {
+	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
+}
+
+// A memoryPool accounts for the memory that plugins keep between requests:
+// compiled modules, instances and shared data. Together they can use half of
+// the process's memory limit. Compiling a module or moving a linear memory can
+// raise that to three quarters for a short time.
+//
+// Memory that belongs to a request is reserved from the proxy's buffer budget
+// instead.
+type memoryPool struct {
+	limitFunc func() int64 // Options.MemoryLimit
+
+	mu             sync.Mutex
+	transientFreed sync.Cond // signals that transient has decreased
+	usedBytes      int64
+	transientBytes int64
+}
+
+func newMemoryPool(limit func() int64) *memoryPool {
+	p := &memoryPool{limitFunc: limit}
+	p.transientFreed.L = &p.mu
+	return p
+}
+
+// limit returns the memory limit of the process.
+func (p *memoryPool) limit() int64 {
+	if p.limitFunc != nil {
+		if limit := p.limitFunc(); limit > 0 {
+			return limit
+		}
+	}
+	return defaultMemoryLimit
+}
+
+// A memoryError reports that the plugins' memory pool is exhausted.
+type memoryError struct {
+	purpose                  string
+	needed, available, limit int64
+}
+
+func (e *memoryError) Error() string {
+	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit "+
+		"are available to Wasm plugins; raise the waypoint's memory limit",
+		e.purpose, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
+}
+
+// reserve reserves n bytes from the pool, or returns a *memoryError that names
+// purpose. A further extra bytes must be free for a moment, but are not
+// reserved.
+func (p *memoryPool) reserve(purpose string, n, extra int64) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	limit := p.limit()
+	if free := min(limit/2-p.usedBytes, limit/4*3-p.usedBytes-extra); n > free {
+		return &memoryError{purpose, n, free, limit}
+	}
+	p.usedBytes += n
+	return nil
+}
+
+func (p *memoryPool) release(n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.usedBytes -= n
+}
+
+// canSpare reports whether the pool can spare n bytes for an additional
+// instance of a plugin. Such an instance only adds throughput, so it must leave
+// enough memory for other plugins to start.
+func (p *memoryPool) canAffordExtraInstance(n int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.usedBytes+n <= p.limit()/3
+}
+
+// withTransientMemory runs f, which needs n bytes until it returns. It waits
+// for other calls of withTransientMemory if there is not enough memory for
+// both. It returns a *memoryError without running f if n bytes would not be
+// free even after those calls.
+func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
+	p.mu.Lock()
+	for {
+		limit := p.limit()
+		free := limit/4*3 - p.usedBytes
+		if n > free {
+			p.mu.Unlock()
+			return &memoryError{purpose, n, free, limit}
+		}
+		if n <= free-p.transientBytes {
+			break
+		}
+		p.transientFreed.Wait()
+	}
+	p.transientBytes += n
+	p.mu.Unlock()
+	defer func() {
+		if n > p.limit()/8 {
+			// Machine code is outside of the heap, so the garbage collector
+			// sees no pressure.
+			debug.FreeOSMemory()
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.transientBytes -= n
+		p.transientFreed.Broadcast()
+	}()
+	f()
+	return nil
+}
+
+// collectUnusedPlugins runs the garbage collector, which releases the plugins
+// and modules that are no longer configured.
+func collectUnusedPlugins() { runtime.GC() }
+
+// linearMemory is the Wasm linear memory of an instance. It implements wazero's
+// allocator interfaces in order to account for growth.
+type linearMemory struct {
+	pool          *memoryPool
+	initialBytes  int64
+	buffer        []byte
+	reservedBytes int64 // in the pool, including the instance's overhead
+}
+
+// newLinearMemory reserves the memory that a new instance of a module of the
+// given size needs, and returns its linear memory.
+func newLinearMemory(pool *memoryPool, size meter.ModuleSize) (*linearMemory, error) {
+	m := &linearMemory{
+		pool: pool, initialBytes: size.InitialMemoryBytes,
+		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverhead,
+	}
+	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// Allocate implements [experimental.MemoryAllocator].
+func (m *linearMemory) Allocate(_, _ uint64) experimental.LinearMemory {
+	m.buffer = make([]byte, 0, m.initialBytes)
+	return m
+}
+
+// Reallocate implements [experimental.LinearMemory]. If the memory cannot grow,
+// it panics, which wazero turns into a trap. A plugin that merely saw the
+// allocation fail might skip a check that it performs on Envoy.
+func (m *linearMemory) Reallocate(size uint64) []byte {
+	needed, current := int64(size), int64(cap(m.buffer)) // at most 4 GiB
+	if needed > current {
+		// A plugin that leaks must leave some of the pool to the others.
+		ceiling := max(m.pool.limit()/4, m.initialBytes+m.pool.limit()/8)
+		if needed > ceiling {
+			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, "+
+				"which depends on the waypoint's memory limit", ceiling>>20)))
+		}
+		capacity := min(max(needed, current+current/4), ceiling)
+		if err := m.pool.reserve("the plugin's growing memory", capacity-current, current); err != nil {
+			panic(err)
+		}
+		m.reservedBytes += capacity - current
+		m.buffer = append(make([]byte, 0, capacity), m.buffer...)
+	}
+	m.buffer = m.buffer[:size]
+	return m.buffer
+}
+
+// Free implements [experimental.LinearMemory]. The instance calls release
+// instead, which also covers a failed instantiation.
+func (*linearMemory) Free() {}
+
+func (m *linearMemory) release() {
+	m.pool.release(m.reservedBytes)
+	m.buffer, m.reservedBytes = nil, 0
+}

@@ -1,0 +1,272 @@
+package wasm
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"github.com/tetratelabs/wazero"
+	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/fetch"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
+
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// A module is a compiled Wasm module. All plugins with the same source share
+// it.
+type module struct {
+	runtime wazero.Runtime
+	code    wazero.CompiledModule
+	// legacyABI is true for ABI 0.1.0, in which a missing header reads as an
+	// empty string.
+	legacyABI   bool
+	hasCallback [numCallbacks]bool
+	size        meter.ModuleSize
+
+	// calledUnimplemented holds the names of the unimplemented host functions
+	// that the module has called.
+	calledUnimplementedFuncs sync.Map
+	unimplementedCount       atomic.Int32
+}
+
+// compileWithinLimit compiles a module and reserves its memory from pool. It
+// returns a *memoryError if the pool has too little memory.
+func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
+	size, err := meter.Measure(bytes)
+	if err != nil {
+		return nil, err
+	}
+	peak, retained := estimateCompileMemory(len(bytes), size)
+	purpose := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
+	if memErr := pool.withTransientMemory(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
+		return nil, memErr
+	}
+	if err == nil {
+		err = pool.reserve("the compiled module", retained, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.size = size
+	runtime.AddCleanup(m, pool.release, retained)
+	return m, nil
+}
+
+// compileModule compiles a module to machine code. It uses a single goroutine,
+// which leaves the other CPUs to requests and lets it recover from a panic.
+func compileModule(bytes []byte) (_ *module, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("failed to compile the module: %v", v)
+		}
+	}()
+	metered, err := meter.Instrument(bytes)
+	if err != nil {
+		return nil, err
+	}
+	ctx := context.Background()
+	m := &module{runtime: wazero.NewRuntime(ctx)}
+	fail := func(err error) (*module, error) {
+		_ = m.runtime.Close(ctx) // err is the more useful error
+		text, _, _ := strings.Cut(err.Error(), "\n")
+		return nil, errors.New(text)
+	}
+	if m.code, err = m.runtime.CompileModule(ctx, metered); err != nil {
+		return fail(err)
+	}
+	version := ""
+	for e, name := range callbackNames {
+		m.hasCallback[e] = m.code.ExportedFunctions()[name] != nil
+	}
+	for name := range m.code.ExportedFunctions() {
+		if v, ok := strings.CutPrefix(name, "proxy_abi_version_"); ok {
+			version = v
+		}
+	}
+	switch version {
+	case "0_1_0":
+		m.legacyABI = true
+	case "0_2_0", "0_2_1":
+	case "":
+		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
+	default:
+		return fail(fmt.Errorf("unsupported Proxy-Wasm ABI version %s: versions 0.1.0 to 0.2.1 are supported",
+			strings.ReplaceAll(version, "_", ".")))
+	}
+	for _, name := range []string{"wasi_snapshot_preview1", "wasi_unstable"} {
+		b := m.runtime.NewHostModuleBuilder(name)
+		wasi_snapshot_preview1.NewFunctionExporter().ExportFunctions(b)
+		if _, err := b.Instantiate(ctx); err != nil {
+			return fail(err)
+		}
+	}
+	if err := linkHostFunctions(m.runtime, m.code); err != nil {
+		return fail(err)
+	}
+	// An error cannot be handled here.
+	runtime.AddCleanup(m, func(r wazero.Runtime) { _ = r.Close(context.Background()) }, m.runtime)
+	return m, nil
+}
+
+// A moduleLoad tracks a module that is being fetched and compiled, or has been.
+type moduleLoad struct {
+	result  atomic.Pointer[loadResult] // nil until the first attempt ends
+	version atomic.Int32               // incremented when result changes
+}
+
+type loadResult struct {
+	module *module
+	err    error
+}
+
+// The delay between attempts to fetch a module doubles from minRetryDelay to
+// maxRetryDelay.
+const (
+	minRetryDelay = 10 * time.Second
+	maxRetryDelay = 10 * time.Minute
+)
+
+// moduleSource returns the location of a plugin's code. For a remote module it
+// returns the source s. For an inline module or a local file it returns the
+// bytes in inline.
+func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
+	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
+	switch {
+	case len(local.GetInlineBytes()) > 0:
+		return s, local.GetInlineBytes(), nil
+	case local.GetInlineString() != "":
+		return s, []byte(local.GetInlineString()), nil
+	case local.GetFilename() != "":
+		if inline, err = readModuleFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
+			err = fmt.Errorf("failed to read the module: %w", err)
+		}
+		return s, inline, err
+	case remote.GetHttpUri().GetUri() == "":
+		return s, nil, errors.New("vm_config.code: is required")
+	}
+	env := c.GetEnvironmentVariables().GetKeyValues()
+	s = fetch.Source{
+		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
+		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
+	}
+	if s.SHA256 == "nil" { // istiod's value for no checksum
+		s.SHA256 = ""
+	}
+	if ref, ok := env[pullSecretEnv]; ok {
+		if s.PullSecret = h.Secrets.lookup(ref); s.PullSecret == "" {
+			return s, nil, errors.New("image pull secret is missing")
+		}
+	}
+	return s, nil, nil
+}
+
+// maxModuleBytes returns the size of the largest module that may be read into
+// memory. A larger one could not be compiled anyway.
+func (h *pluginHost) maxModuleBytes() int64 {
+	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
+}
+
+// addSizeLimitHint adds the settings that determine the size limit to an error
+// about a module that is too large. It returns other errors unchanged.
+func addSizeLimitHint(err error) error {
+	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
+		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
+			"and at most ISTIO_WASM_MAX_BINARY_SIZE_BYTES", err)
+	}
+	return err
+}
+
+func readModuleFile(name string, limit int64) ([]byte, error) {
+	f, err := os.Open(name) // the path is from the configuration
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	out, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && int64(len(out)) > limit {
+		err = addSizeLimitHint(&fetch.TooLargeError{Limit: limit})
+	}
+	return out, err
+}
+
+// loadModule returns the [moduleLoad] that tracks the fetching and compiling of
+// a module, and starts that work in the background if necessary. A module is
+// fetched only once, unless its pull policy is Always and the WasmPlugin has
+// changed. name identifies the plugin in the log.
+func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *moduleLoad {
+	env := c.GetEnvironmentVariables().GetKeyValues()
+	sum := sha256.Sum256(inline)
+	// The registry may respond differently to another secret.
+	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv]
+	policy := env[agentEnvPrefix+"WASM_IMAGE_PULL_POLICY"]
+	// As in Istio, the default is IfNotPresent, except for images tagged
+	// "latest".
+	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
+	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
+		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
+	}
+	l, _ := h.modules.GetOrCreate(key, func() (*moduleLoad, error) {
+		l := &moduleLoad{}
+		go h.fetchWithRetry(name, s, inline, weak.Make(l))
+		return l, nil
+	})
+	return l
+}
+
+// fetchWithRetry fetches and compiles a module and stores the result in the
+// given moduleLoad. After a failure it retries with backoff, until the
+// moduleLoad is no longer referenced.
+func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
+	for pause := h.retryDelay; ; pause = min(2*pause, maxRetryDelay) {
+		began := time.Now()
+		bytes, err := inline, error(nil)
+		if inline == nil {
+			s.MaxBytes = h.maxModuleBytes()
+			bytes, err = h.Fetcher.FetchModule(context.Background(), s)
+		}
+		got := &loadResult{err: addSizeLimitHint(err)}
+		if err == nil {
+			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
+				collectUnusedPlugins()
+			}
+		}
+		l := to.Value()
+		if l == nil {
+			return
+		}
+		if got.err != nil {
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err",
+				got.err, "again_in", pause)
+		} else {
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes",
+				len(bytes), "took", time.Since(began).Round(time.Millisecond))
+		}
+		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
+			l.version.Add(1)
+			h.notifyChange()
+		}
+		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.
+		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {
+			return
+		}
+		time.Sleep(pause)
+		if isOutOfMemory(got.err) {
+			collectUnusedPlugins()
+		}
+		if to.Value() == nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,114 @@
+package wasm
+
+import (
+	"errors"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+)
+
+// A limitError reports that a plugin has exceeded a limit that Envoy does not
+// have. The request fails even with FAIL_OPEN, because a client could otherwise
+// disable a security plugin by making it work harder.
+type limitError string
+
+func (e limitError) Error() string { return string(e) }
+
+const errTooManyHostCalls limitError = "plugin made too many host calls, possibly in an infinite loop"
+
+// isLimitError reports whether err was caused by one of the proxy's limits.
+func isLimitError(err error) bool {
+	_, limit := errors.AsType[limitError](err)
+	return limit || isOutOfMemory(err)
+}
+
+func isOutOfMemory(err error) bool {
+	_, ok := errors.AsType[*memoryError](err)
+	return ok
+}
+
+// The CPU time of a callback is counted in slices of [meter.RoundsPerSlice]
+// rounds. A slice takes about half a millisecond.
+const (
+	// maxCPUSlices limits a callback to about one second of CPU time, which
+	// covers a garbage collection in a plugin with a large heap.
+	maxCPUSlices = 2000
+	// bodyBytesPerCPUSlice is the number of body bytes for which a callback
+	// gets one extra slice. The allowance grows with the bodies that the plugin
+	// has seen, because a web application firewall matches hundreds of regular
+	// expressions against them.
+	bodyBytesPerCPUSlice = 2
+	// maxBodyCPUSlices limits the extra slices for bodies to about a minute.
+	maxBodyCPUSlices = 120_000
+)
+
+// maxHostCopyBytes limits the bytes that host functions copy for one callback,
+// apart from bodies. The meter sees only the plugin's own code, so a loop of
+// host calls would otherwise run for minutes.
+const maxHostCopyBytes = 64 << 20
+
+// maxStartupHostCopyBytes replaces maxHostCopyBytes while a plugin starts.
+const maxStartupHostCopyBytes = 16 * maxHostCopyBytes
+
+// hostCallCostBytes is the fixed number of bytes that every host call counts
+// toward maxHostCopyBytes. It lets a callback make about 65,000 host calls.
+const hostCallCostBytes = 1 << 10
+
+// setCallLimits sets the limits for the next call into the plugin: the number
+// of CPU time slices that it may use, and the number of bytes that host
+// functions may copy for it.
+func (in *moduleInstance) setCallLimits(slices, work int) {
+	in.cpuBudgetGlobal.Set(uint64(slices)) // slices is positive
+	in.stackGlobal.Set(0)
+	in.hostCopyBytesLeft = work
+}
+
+// chargeHostCopyBytes counts bytes that a host function copies or generates for
+// the plugin. If the total exceeds the current callback's limit, it panics,
+// which wazero turns into a trap.
+func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
+	if in.hostCopyBytesLeft -= bytes; in.hostCopyBytesLeft < 0 {
+		panic(errTooManyHostCalls)
+	}
+}
+
+// failOnLimit fails the current request, if there is one, because a host
+// function has reached the limit for resource. The instance stays usable. It
+// returns the status for the host function to return.
+func (in *moduleInstance) failRequestOnLimit(resource string) abiStatus {
+	in.currentStream.failOnLimit(resource)
+	return statusInternalFailure
+}
+
+// failOnLimit ends the request with a 503 because the plugin exceeded the limit
+// for resource. It does nothing if s is nil, has ended or already has a reply.
+// The caller must hold the instance's lock.
+func (s *streamContext) failOnLimit(resource string) {
+	if s != nil && !s.finished && s.reply == nil {
+		s.reply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +
+			" exceeded the limit for " + resource))
+		s.wakeUp()
+	}
+}
+
+// reserveAddedBytes accounts for n bytes that the plugin adds to the current
+// request's headers or local reply. If no memory is available, it fails the
+// request and returns false.
+func (in *moduleInstance) reserveAddedBytes(n int) bool {
+	s := in.currentStream
+	if s == nil || s.finished {
+		return true
+	}
+	// Most plugins add a few headers, which is not worth a reservation.
+	const small = 8 << 10
+	if s.addedBytes += n + entryOverheadBytes; s.addedBytes <= small {
+		return true
+	}
+	if s.memory == nil && s.onRequestGoroutine {
+		s.memory = s.x.NewReservation()
+	}
+	if s.memory == nil || !s.memory.Resize(s.addedBytes) {
+		s.failOnLimit("buffered data")
+		return false
+	}
+	return true
+}

@@ -1,0 +1,235 @@
+package h1
+
+import (
+	"io"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A ReadPoller is a connection that can report, without blocking, whether Read
+// would return immediately with data, EOF or an error.
+//
+// A [ClientConn] is reused only if its connection is a ReadPoller. Otherwise
+// unsolicited bytes could be mistaken for the response to the next request,
+// which would leak one client's data to another.
+type ReadPoller interface {
+	Readable() bool
+}
+
+// A ReadWaiter is a connection that can wait until Read would not block, so
+// that the caller needs no buffer while it waits. Await returns nil if data is
+// available, or else the error that Read would return.
+type ReadWaiter interface {
+	Await() error
+}
+
+// A ClientConn is an upstream HTTP/1.1 connection. It is also the
+// [message.Stream] for its current exchange. Between exchanges it belongs to
+// one goroutine.
+type ClientConn struct {
+	stream
+	request              requestInfo
+	interimResponseCount int  // 1xx responses in this exchange
+	used                 bool // at least one exchange was started
+}
+
+// NewClientConn returns a ClientConn that takes ownership of c.
+func NewClientConn(c message.Conn, o Options) *ClientConn {
+	s := &ClientConn{}
+	s.init(c, &o, defaultMaxResponseHeaderBytes)
+	return s
+}
+
+// Stream starts an exchange and returns its stream, which is the same object
+// each time. Call [ClientConn.Reusable] first.
+func (s *ClientConn) Stream() message.Stream {
+	s.beginExchange()
+	s.request, s.interimResponseCount, s.used = requestInfo{}, 0, true
+	return s
+}
+
+// Reusable reports whether a new exchange can start. That requires that the
+// previous exchange is complete in both directions, neither side has requested
+// a close, and no data has arrived since. Call it again after the connection
+// has been idle, because the backend may have closed it.
+func (s *ClientConn) Reusable() bool {
+	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.ExchangeComplete()) {
+		return false
+	}
+	p, ok := s.conn.(ReadPoller)
+	if !ok {
+		return !s.used
+	}
+	return !p.Readable()
+}
+
+// EndExchange releases the memory reserved for the finished exchange. Its
+// stream must no longer be in use.
+func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
+
+// ExchangeComplete reports whether the last exchange completed normally in both
+// directions. If so, the connection can be closed gracefully and need not be
+// reset.
+func (s *ClientConn) ExchangeComplete() bool {
+	return s.resetErr.Load() == nil && s.isComplete() && s.out.err == nil
+}
+
+// WriteHead writes the request headers. The target is h.Path, or h.Authority
+// for CONNECT, and Host is h.Authority. As in Envoy, an extended CONNECT (the
+// HTTP/2 form of an upgrade, RFC 8441) is sent as a GET with Upgrade.
+//
+// The headers are buffered until the body is written. They are sent immediately
+// if end is true, or if the backend must respond first because of an upgrade or
+// an Expect header. If the headers are invalid, WriteHead sends nothing and
+// returns an error.
+func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
+	if err := s.localResetErr(); err != nil {
+		return err
+	}
+	w := &s.out
+	switch {
+	case w.err != nil:
+		return s.preferResetError(w.err)
+	case w.headersWritten:
+		return errHeadersAlreadySent
+	}
+	method, target := h.Method, h.Path
+	switch {
+	case h.Upgrade != "" && method == "CONNECT":
+		method = "GET"
+	case method == "CONNECT":
+		target = h.Authority
+	}
+	n, err := declaredContentLength(&h.Fields)
+	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
+		return w.rejectHeaders(errInvalidHeaders)
+	}
+	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgrade: h.Upgrade}
+
+	hw := w.beginHeaders(h.NameCasing)
+	hw.b = append(hw.b, method...)
+	hw.b = append(hw.b, ' ')
+	hw.b = append(hw.b, target...)
+	hw.b = append(hw.b, " HTTP/1.1"...)
+	hw.endLine()
+	hw.addField("host", h.Authority)
+	hw.addFields(&h.Fields)
+	w.headersWritten = true
+
+	switchesProtocol := s.request.isCONNECT || s.request.upgrade != ""
+	switch {
+	case (end || switchesProtocol) && n > 0:
+		return w.rejectHeaders(errBodyTooShort)
+	case switchesProtocol:
+		w.bodyKind, end, n = noBody, true, -1
+		if s.request.upgrade != "" {
+			hw.addField("connection", "upgrade")
+			hw.addField("upgrade", s.request.upgrade)
+		}
+	case end:
+		w.bodyKind = noBody
+		if n < 0 && !isBodilessMethod(method) {
+			n = 0
+		}
+	case n >= 0:
+		w.bodyKind = fixedLengthBody
+	default:
+		w.bodyKind = chunkedBody
+	}
+	w.remainingBodyBytes = n
+	w.done.Store(end)
+	return s.preferResetError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
+}
+
+// isBodilessMethod reports whether a request with this method and no body may
+// omit "content-length: 0". The list is the same as Envoy's.
+func isBodilessMethod(method string) bool {
+	switch method {
+	case "GET", "HEAD", "DELETE", "TRACE", "CONNECT":
+		return true
+	}
+	return false
+}
+
+// ReadHead waits for the next response headers. Informational responses arrive
+// first.
+//
+// If the connection closes before the first byte of a response, the error is a
+// [*message.ResetError] with ConnLost set and io.EOF as its cause. The backend
+// may then have closed an idle connection while the request was in transit. If
+// the connection closes later, the cause is io.ErrUnexpectedEOF. A
+// [*message.MalformedError] has Status 502.
+//
+// After a 101 response, or a 2xx response to CONNECT, Read and Write carry raw
+// bytes. The caller must not write while ReadHead makes that switch.
+func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
+	h.Reset()
+	if err = s.localResetErr(); err != nil {
+		return false, err
+	}
+	s.keepAlive = false
+	b, err := s.in.readHeaderBlock(checkStatusLine)
+	var fr framing
+	if err == nil {
+		fr, err = parseResponse(b, s.in.buf, h, s.in.opts, s.request)
+	}
+	if err == nil && h.IsInformational() {
+		if s.interimResponseCount++; s.interimResponseCount > maxInterimResponses {
+			err = badRequest("too many informational responses")
+		}
+	}
+	if err != nil {
+		switch {
+		case s.interimResponseCount == 0 && looksLikeTLS(s.in.unread()):
+			err = asBadGateway(badRequest(TLSRecordReason))
+		case err == io.EOF && s.interimResponseCount > 0:
+			err = truncatedError(err)
+		case err == io.EOF:
+			err = connLostError(err)
+		default:
+			err = asBadGateway(err)
+		}
+		s.in.err = err
+		return false, s.preferResetError(err)
+	}
+	s.in.skip(len(b))
+	s.version = fr.version
+	if h.IsInformational() {
+		return false, nil
+	}
+	end = s.in.beginBody(&fr)
+	if fr.kind == upgradedRawBytes {
+		s.out.bodyKind = upgradedRawBytes
+		s.out.done.Store(false)
+	}
+	s.keepAlive = fr.keepAlive
+	return end, nil
+}
+
+// TLSRecordReason is the [message.MalformedError] reason for a response that is
+// a TLS record. It is usually an alert from a server that expected a TLS
+// handshake.
+const TLSRecordReason = "received a TLS record instead of HTTP"
+
+func looksLikeTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
+
+// checkStatusLine validates the first line of an incomplete response, so that
+// an invalid response is rejected without waiting for headers that may never
+// arrive.
+func checkStatusLine(u []byte) error {
+	_, _, err := parseStatusLine(u)
+	return err
+}
+
+// Read implements [message.Stream.Read]. The error for a malformed body has
+// Status 502.
+func (s *ClientConn) Read(p []byte) (int, error) {
+	n, err := s.stream.Read(p)
+	if err != nil && err != io.EOF {
+		err = asBadGateway(err)
+	}
+	return n, err
+}
+
+var _ message.Stream = (*ClientConn)(nil)

@@ -1,0 +1,367 @@
+package h1
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A messageReader is the receiving half of a stream. It reads headers, a body
+// and trailers. Only the reading goroutine may use it, except for the atomic
+// fields.
+type messageReader struct {
+	conn          message.Conn
+	readWaiter    ReadWaiter // conn, if it implements ReadWaiter
+	opts          *Options
+	buf           *buffer // nil while nothing is buffered
+	reservedBytes int64   // held from opts.Budget for this exchange
+
+	bodyKind           bodyKind
+	remainingBodyBytes int64 // bytes left in a fixed-length body
+	decoder            chunkDecoder
+	trailerScanPos     int   // see findSectionEnd
+	headerScanPos      int   // scan position in the next header block
+	err                error // sticky error for Read, including io.EOF
+
+	bodyStarted lazyAtomicBool // a body byte has been returned
+	done        lazyAtomicBool // the message is complete
+	// failed is true if the body was malformed or truncated, so that later
+	// bytes on the connection are meaningless.
+	failed   lazyAtomicBool
+	upgraded lazyAtomicBool // read returns raw bytes
+}
+
+// buffer returns the read buffer, and takes one from the pool if r has none.
+func (r *messageReader) buffer() *buffer {
+	if r.buf == nil {
+		r.buf = getBuffer()
+	}
+	return r.buf
+}
+
+// unread returns the bytes that have been received but not yet consumed.
+func (r *messageReader) unread() []byte {
+	if r.buf == nil {
+		return nil
+	}
+	return r.buf.unread()
+}
+
+// awaitAndFill reads more bytes. If the connection is a [ReadWaiter], it takes
+// a buffer only once data has arrived. A buffer that another exchange has just
+// released is still in the CPU cache, while one held during the wait would not
+// be.
+func (r *messageReader) awaitAndFill() error {
+	if r.buf == nil && r.readWaiter != nil {
+		if err := r.readWaiter.Await(); err != nil {
+			return err
+		}
+	}
+	return r.fill()
+}
+
+// fill blocks until it has appended more bytes to the buffer. It charges any
+// growth of the buffer to the budget.
+func (r *messageReader) fill() error {
+	b := r.buffer()
+	if more := b.growthBytesNeeded(); more > 0 && r.opts.Budget != nil {
+		if !r.opts.Budget.Hold(more) {
+			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
+				"not enough memory for large headers")
+		}
+		r.reservedBytes += more
+	}
+	return b.fill(r.conn)
+}
+
+// releaseBudget releases the memory that was reserved for large headers.
+func (r *messageReader) releaseBudget() {
+	if r.reservedBytes > 0 {
+		r.opts.Budget.Release(r.reservedBytes)
+		r.reservedBytes = 0
+	}
+}
+
+// releaseBufferIfEmpty returns the buffer to the pool if it has no unread
+// bytes.
+func (r *messageReader) releaseBufferIfEmpty() {
+	if r.buf != nil && r.buf.readPos == len(r.buf.data) {
+		putBuffer(r.buf)
+		r.buf = nil
+	}
+}
+
+// findHeaderSection returns the header or trailer section at the start of u. It
+// returns nil and no error if the section is incomplete. See findSectionEnd for
+// scanPos.
+func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
+	switch end, bareLF := findSectionEnd(u, scanPos); {
+	case bareLF:
+		return nil, badRequest("line ends with LF instead of CRLF")
+	case end > 0:
+		return u[:end], nil
+	case len(u) > r.opts.maxHeaderWireBytes():
+		return nil, message.HeadersTooLarge("http1", r.opts.MaxHeaderBytes)
+	}
+	return nil, nil
+}
+
+// readHeaderBlock waits for a complete header block and returns its bytes
+// without consuming them; call r.skip to consume them. The bytes are valid
+// until the buffer is next used.
+//
+// If the block is incomplete, the callback check is called once the block's
+// first line has arrived, so that invalid input that may never end is rejected
+// early.
+func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
+	checked, scanPos := false, r.headerScanPos
+	r.headerScanPos = 0
+	for {
+		u, before := r.unread(), scanPos
+		if whole, err := r.findHeaderSection(u, &scanPos); whole != nil || err != nil {
+			return whole, err
+		}
+		if !checked && bytes.IndexByte(u[before:], '\n') >= 0 {
+			checked = true
+			if err := check(u); err != nil {
+				return nil, err
+			}
+		}
+		if err := r.awaitAndFill(); err != nil {
+			switch {
+			case len(u) > 0:
+				return nil, truncatedError(err)
+			case err != io.EOF:
+				return nil, connLostError(err)
+			}
+			return nil, err
+		}
+	}
+}
+
+// skip consumes n bytes of the buffer.
+func (r *messageReader) skip(n int) {
+	r.buf.readPos += n
+	r.releaseBufferIfEmpty()
+}
+
+// beginBody prepares r to read a body with the framing fr. It reports whether
+// the body is empty.
+func (r *messageReader) beginBody(fr *framing) (end bool) {
+	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
+		chunkDecoder{isResponse: fr.isResponse}, 0, nil
+	r.bodyStarted.Store(false)
+	r.done.Store(false)
+	r.failed.Store(false)
+	r.upgraded.Store(fr.kind == upgradedRawBytes)
+	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
+		r.finish()
+		return true
+	}
+	return false
+}
+
+func (r *messageReader) fail(err error) error {
+	r.err = err
+	r.failed.Store(true)
+	return err
+}
+
+func (r *messageReader) finish() {
+	r.err = io.EOF
+	r.done.Store(true)
+}
+
+// read implements [message.Stream.Read].
+func (r *messageReader) read(p []byte) (n int, err error) {
+	switch {
+	case r.upgraded.Load():
+		if n, err = r.readAvailable(p); err == io.EOF {
+			r.done.Store(true)
+		} else if err != nil {
+			err = connLostError(err)
+		}
+		return n, err
+	case r.err != nil:
+		return 0, r.err
+	case len(p) == 0:
+		return 0, nil
+	}
+	switch r.bodyKind {
+	case fixedLengthBody:
+		if n, err = r.readAvailable(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
+			return 0, r.fail(truncatedError(err))
+		}
+	case bodyUntilEOF:
+		if n, err = r.readAvailable(p); err == io.EOF {
+			r.finish()
+			return 0, io.EOF
+		} else if err != nil {
+			return 0, r.fail(connLostError(err))
+		}
+	case chunkedBody:
+		if n, err = r.readChunks(p); n == 0 {
+			return 0, err
+		}
+	}
+	r.countBodyBytes(n)
+	return n, nil
+}
+
+// countBodyBytes records that n body bytes are being returned to the caller.
+func (r *messageReader) countBodyBytes(n int) {
+	if r.bodyKind == fixedLengthBody && !r.upgraded.Load() {
+		if r.remainingBodyBytes -= int64(n); r.remainingBodyBytes == 0 {
+			r.finish()
+		}
+	}
+	r.bodyStarted.Store(true)
+}
+
+// readBlock returns at most limit body bytes as the connection received them,
+// without copying. If it returns nil, the caller must use read, which also
+// reports any error.
+func (r *messageReader) readBlock(limit int64) message.Block {
+	blocks, ok := r.conn.(message.BlockReader)
+	if !ok || r.buf != nil || r.err != nil {
+		return nil
+	}
+	switch upgraded := r.upgraded.Load(); {
+	case upgraded, r.bodyKind == bodyUntilEOF:
+	case r.bodyKind == fixedLengthBody:
+		limit = min(limit, r.remainingBodyBytes)
+	case r.bodyKind == chunkedBody && r.decoder.state == chunkInData:
+		limit = min(limit, r.decoder.remaining)
+	default:
+		return nil
+	}
+	b, err := blocks.ReadBlock(limit)
+	if b == nil || err != nil {
+		return nil
+	}
+	if r.bodyKind == chunkedBody && !r.upgraded.Load() {
+		r.decoder.consume(len(b.Bytes()))
+	}
+	r.countBodyBytes(len(b.Bytes()))
+	return b
+}
+
+// readAvailable reads from the buffer if it has data, and otherwise from the
+// connection.
+func (r *messageReader) readAvailable(p []byte) (int, error) {
+	if r.buf != nil {
+		n := copy(p, r.buf.unread())
+		r.skip(n)
+		if n > 0 {
+			return n, nil
+		}
+	}
+	return readSome(r.conn, p)
+}
+
+// readChunks fills p with the data of all buffered chunks. It blocks only if no
+// data is available.
+func (r *messageReader) readChunks(p []byte) (n int, err error) {
+	for {
+		b := r.buffer()
+		for more := true; more; {
+			var data, rest []byte
+			data, rest, err = r.decoder.next(b.unread(), len(p)-n)
+			b.readPos = len(b.data) - len(rest)
+			n += copy(p[n:], data)
+			more = len(data) > 0
+		}
+		if r.decoder.state == chunkInTrailers {
+			err = r.readTrailers(n == 0)
+		}
+		if err != nil {
+			_ = r.fail(err) // returned below, or by the next call
+		}
+		r.releaseBufferIfEmpty()
+		switch {
+		case n > 0:
+			return n, nil // the next call reports any error or EOF
+		case r.err != nil:
+			return 0, r.err
+		case r.decoder.state == chunkInData && r.decoder.remaining >= int64(len(p)):
+			// Read a large chunk directly from the connection into p.
+			if n, err = readSome(r.conn, p); err != nil {
+				return 0, r.fail(truncatedError(err))
+			}
+			r.decoder.consume(n)
+			return n, nil
+		}
+		if err := r.fill(); err != nil {
+			return 0, r.fail(truncatedError(err))
+		}
+	}
+}
+
+// readTrailers consumes the trailer section, which ends the body. If the
+// section is incomplete, it blocks if wait is true and otherwise returns nil.
+func (r *messageReader) readTrailers(wait bool) error {
+	for {
+		u, err := r.findHeaderSection(r.unread(), &r.trailerScanPos)
+		if u != nil {
+			return r.consumeTrailers(u)
+		}
+		if err != nil || !wait {
+			return err
+		}
+		if err := r.fill(); err != nil {
+			return truncatedError(err)
+		}
+	}
+}
+
+// consumeTrailers validates and consumes the trailer section u. It rejects
+// request trailers that would change framing, routing or authorization after
+// the fact (RFC 9110, 6.5.1). All other trailers are dropped, as in Envoy
+// without enable_trailers, which istiod never sets.
+func (r *messageReader) consumeTrailers(u []byte) (err error) {
+	if r.buf.headerLines, err = parseHeaderLines(u, 0, r.buf.headerLines[:0], 0, r.opts); err != nil {
+		return err
+	}
+	for _, l := range r.buf.headerLines {
+		name := string(u[l.nameStart:l.nameEnd])
+		switch header.Lookup(name) {
+		case header.Host, header.ContentLength, header.TransferEncoding, header.Authorization:
+			if !r.decoder.isResponse {
+				return badRequest(name + " is not allowed in trailers")
+			}
+		}
+	}
+	r.buf.readPos += len(u)
+	r.finish()
+	return nil
+}
+
+// buffered implements [message.Stream.Buffered].
+func (r *messageReader) buffered() (n int, complete bool) {
+	u := r.unread()
+	switch {
+	case r.upgraded.Load():
+		return len(u), false
+	case r.err != nil:
+		return 0, r.err == io.EOF
+	case r.bodyKind == fixedLengthBody:
+		n = int(min(int64(len(u)), r.remainingBodyBytes))
+		return n, int64(n) == r.remainingBodyBytes
+	case r.bodyKind == bodyUntilEOF:
+		return len(u), false
+	}
+	for d := r.decoder; ; {
+		data, rest, _ := d.next(u, len(u)) // read reports any error
+		if d.state == chunkInTrailers {
+			end, _ := findSectionEnd(rest, new(int))
+			return n, end > 0
+		}
+		if len(data) == 0 {
+			return n, false
+		}
+		n, u = n+len(data), rest
+	}
+}

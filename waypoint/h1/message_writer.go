@@ -1,0 +1,302 @@
+package h1
+
+import (
+	"bytes"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// maxCoalescedWrite is the size of the largest body chunk that is copied into
+// the buffer, to be sent in one write with the headers or its chunk-size line.
+// Copying a larger chunk costs more than the write that it saves.
+const maxCoalescedWrite = 4 << 10
+
+// A messageWriter is the sending half of a stream. Only the writing goroutine
+// may use it.
+type messageWriter struct {
+	conn message.Conn
+	opts *Options
+	buf  *buffer // buffered headers, or nil
+
+	bodyKind           bodyKind
+	remainingBodyBytes int64 // bytes left in a fixed-length body
+	headersWritten     bool  // the final headers have been written
+	err                error
+
+	done lazyAtomicBool // the message is complete
+}
+
+// beginMessage prepares w for the next message.
+func (w *messageWriter) beginMessage() {
+	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
+	w.done.Store(false)
+}
+
+// A headerBuilder serializes a header block. It counts the lines that it
+// writes, so that a line break inside a name or value can be detected.
+type headerBuilder struct {
+	b         []byte
+	casing    *header.NameCasing
+	lineCount int
+	invalid   bool
+}
+
+// addFields writes the headers in f, except content-length and the
+// connection-specific headers, which the writer sets itself.
+func (w *headerBuilder) addFields(f *header.Fields) {
+	for i := range f.All() {
+		e := f.At(i)
+		if e.IsConnectionSpecific() || e.ID == header.ContentLength {
+			continue
+		}
+		w.invalid = w.invalid || e.ID == header.Other && !header.ValidName(e.Name)
+		w.addField(e.Name, e.Value)
+	}
+}
+
+func (w *headerBuilder) addField(name, value string) {
+	if w.casing != nil {
+		name = w.casing.Format(name)
+	}
+	w.b = append(w.b, name...)
+	w.b = append(w.b, ": "...)
+	w.b = append(w.b, value...)
+	w.endLine()
+}
+
+func (w *headerBuilder) addContentLength(n int64) {
+	w.b = append(w.b, w.casing.Format("content-length")...)
+	w.b = append(w.b, ": "...)
+	w.b = strconv.AppendInt(w.b, n, 10)
+	w.endLine()
+}
+
+func (w *headerBuilder) endLine() {
+	w.b = append(w.b, "\r\n"...)
+	w.lineCount++
+}
+
+// isValid is the final check against header injection, regardless of where a
+// name or value originated. It reports whether the block has exactly one CR and
+// one LF per line, no NUL, and only valid names.
+func (w *headerBuilder) isValid() bool {
+	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount &&
+		bytes.IndexByte(w.b, 0) < 0
+}
+
+var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
+
+// declaredContentLength returns the content-length in f, or -1 if there is
+// none. It returns an error if the header is invalid or repeated.
+func declaredContentLength(f *header.Fields) (int64, error) {
+	switch f.Count(header.ContentLength) {
+	case 0:
+		return -1, nil
+	case 1:
+		if n, ok := header.ParseContentLength(f.Value(header.ContentLength)); ok {
+			return n, nil
+		}
+	}
+	return 0, errInvalidHeaders
+}
+
+// beginHeaders starts a header block in the buffer. casing is the message's
+// recorded header name case, or nil if it has none.
+func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
+	if w.buf == nil {
+		w.buf = getBuffer()
+	}
+	if casing == nil && w.opts.HeaderCase.ProperCase {
+		casing = header.ProperCase
+	}
+	return headerBuilder{b: w.buf.data[:0], casing: casing}
+}
+
+// finishHeaders adds the Content-Length or Transfer-Encoding header that
+// w.bodyKind requires, and ends the header block. declaredLen is the body's
+// length, or -1 if it is unknown. If flushNow is true the headers are sent
+// immediately, and otherwise they stay buffered until the body is written.
+func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flushNow bool) error {
+	if w.bodyKind == chunkedBody {
+		h.addField("transfer-encoding", "chunked")
+	} else if declaredLen >= 0 {
+		h.addContentLength(declaredLen)
+	}
+	h.endLine()
+	w.buf.data = h.b
+	if !h.isValid() {
+		return w.rejectHeaders(errInvalidHeaders)
+	}
+	if flushNow {
+		return w.flush()
+	}
+	return nil
+}
+
+// write sends the body bytes p. If the block b is not nil, p must be the
+// contents of b, and the writer takes ownership of b.
+func (w *messageWriter) write(p []byte, b message.Block) error {
+	drop, err := w.checkWrite(len(p))
+	if !drop && err == nil {
+		if w.bodyKind == chunkedBody || w.buf != nil {
+			w.appendChunkPrefix(len(p))
+		}
+		if len(p) > maxCoalescedWrite {
+			return w.writeUncopied(p, b)
+		}
+		if w.buf == nil {
+			err = w.send(p)
+		} else {
+			w.buf.data = append(w.buf.data, p...)
+			if w.bodyKind == chunkedBody {
+				w.buf.data = append(w.buf.data, "\r\n"...)
+			}
+			err = w.flush()
+		}
+	}
+	if b != nil {
+		b.Free()
+	}
+	return err
+}
+
+// writeUncopied sends a body chunk that is too large to be worth copying. It
+// first sends the buffer's contents, and follows p with CRLF if the body is
+// chunked.
+func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
+	var after []byte
+	if w.bodyKind == chunkedBody {
+		after = crlf
+	}
+	if framed, ok := w.conn.(message.FramedWriter); ok && w.buf != nil {
+		before := w.buf
+		w.buf = nil
+		err = framed.WriteFramed(before.data, p, b, after)
+		putBuffer(before)
+		return w.recordWriteErr(err)
+	}
+	if err = w.flush(); err != nil {
+		if b != nil {
+			b.Free()
+		}
+		return err
+	}
+	if b != nil {
+		err = message.WriteBlock(w.conn, b)
+	} else {
+		_, err = w.conn.Write(p)
+	}
+	if err != nil || after == nil {
+		return w.recordWriteErr(err)
+	}
+	return w.send(after)
+}
+
+// checkWrite verifies that n body bytes may be written now, and counts them
+// against content-length. drop is true if n is 0 or the message must not have a
+// body.
+func (w *messageWriter) checkWrite(n int) (drop bool, err error) {
+	switch {
+	case w.err != nil:
+		return false, w.err
+	case !w.headersWritten:
+		return false, errNoHeaders
+	case w.done.Load():
+		return false, errWriteAfterEnd
+	case w.bodyKind == discardedBody:
+		return true, nil
+	case w.bodyKind == fixedLengthBody && int64(n) > w.remainingBodyBytes:
+		return false, w.abort(errBodyTooLong)
+	case n == 0:
+		return true, nil // an empty chunk would end the body
+	}
+	if w.bodyKind == fixedLengthBody {
+		w.remainingBodyBytes -= int64(n)
+	}
+	return false, nil
+}
+
+// appendChunkPrefix makes sure that w has a buffer. If the body is chunked, it
+// appends the chunk-size line for n bytes.
+func (w *messageWriter) appendChunkPrefix(n int) {
+	if w.buf == nil {
+		w.buf = getBuffer()
+	}
+	if w.bodyKind == chunkedBody {
+		w.buf.data = append(strconv.AppendUint(w.buf.data, uint64(n), 16), "\r\n"...)
+	}
+}
+
+// flush implements [message.Stream.Flush].
+func (w *messageWriter) flush() error {
+	if w.buf == nil {
+		return w.err
+	}
+	b := w.buf
+	w.buf = nil
+	err := w.send(b.data)
+	putBuffer(b)
+	return err
+}
+
+func (w *messageWriter) send(p []byte) error {
+	_, err := w.conn.Write(p)
+	return w.recordWriteErr(err)
+}
+
+// recordWriteErr stores a non-nil connection error, which makes all later
+// writes fail. It returns the stored error.
+func (w *messageWriter) recordWriteErr(err error) error {
+	if err != nil {
+		w.err = connLostError(err)
+	}
+	return w.err
+}
+
+// close ends the body and flushes it.
+func (w *messageWriter) close() error {
+	switch {
+	case w.err != nil:
+		return w.err
+	case !w.headersWritten:
+		return errNoHeaders
+	case w.bodyKind == upgradedRawBytes: // the headers were already flushed
+		w.done.Store(true)
+		return w.conn.CloseWrite()
+	case w.done.Load():
+		return nil
+	case w.bodyKind == fixedLengthBody && w.remainingBodyBytes > 0:
+		return w.abort(errBodyTooShort)
+	case w.bodyKind == chunkedBody:
+		if w.buf == nil {
+			w.buf = getBuffer()
+		}
+		w.buf.data = append(w.buf.data, "0\r\n\r\n"...)
+	}
+	w.done.Store(true)
+	return w.flush()
+}
+
+// rejectHeaders discards headers that have not been sent, so that others can be
+// written instead. It returns err.
+func (w *messageWriter) rejectHeaders(err error) error {
+	w.releaseBuffer()
+	w.beginMessage()
+	return err
+}
+
+// abort resets the connection for a message that cannot be completed, so that
+// the peer does not mistake it for a complete one. It returns err.
+func (w *messageWriter) abort(err error) error {
+	w.releaseBuffer()
+	w.err = err
+	w.conn.Reset(message.InternalError)
+	return err
+}
+
+func (w *messageWriter) releaseBuffer() {
+	putBuffer(w.buf)
+	w.buf = nil
+}

@@ -1,0 +1,141 @@
+package h1
+
+import (
+	"bytes"
+	"cmp"
+	"net/http"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// requestInfo holds the properties of a request that affect how its response is
+// framed.
+type requestInfo struct {
+	isHEAD, isCONNECT bool
+	upgrade           string
+}
+
+// parseResponse parses the complete response header block b into h, in the same
+// way as parseRequest. q describes the request.
+func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
+	fr := framing{isResponse: true}
+	status, version, err := parseStatusLine(b)
+	if err != nil {
+		return fr, err
+	}
+	h.Status, fr.version = status, version
+
+	c := framingHeaders{connectionOptions: connectionOptions{isResponse: true}}
+	if _, err = c.parseHeaders(b, buf, 0, h, l); err != nil {
+		return fr, err
+	}
+	if c.hostCount > 0 {
+		h.Fields.AppendID(header.Host, c.host) // meaningless but harmless in a response
+	}
+	if fr.kind, fr.length, err = c.bodyFraming(version); err != nil {
+		return fr, err
+	}
+	if version == message.HTTP11 {
+		fr.keepAlive = !c.connectionOptions.close
+	} else {
+		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close
+	}
+	h.Chunked = fr.kind == chunkedBody
+	return fr, c.adjustResponseFraming(h, &fr, q)
+}
+
+// parseStatusLine parses the first line of b: version SP status [SP reason]
+// CRLF. Envoy also accepts other versions and any status number.
+func parseStatusLine(b []byte) (status int, v message.Version, err error) {
+	eol := bytes.IndexByte(b, '\n')
+	if eol < 1 || b[eol-1] != '\r' {
+		return 0, 0, badRequest("status line ends with LF instead of CRLF")
+	}
+	t := b[:eol-1]
+	switch {
+	case bytes.HasPrefix(t, []byte("HTTP/1.1 ")):
+		v = message.HTTP11
+	case bytes.HasPrefix(t, []byte("HTTP/1.0 ")):
+		v = message.HTTP10
+	default:
+		return 0, 0, badRequest("the status line does not begin with HTTP/1.1 or HTTP/1.0")
+	}
+	t = t[len("HTTP/1.1 "):]
+	if len(t) < 3 || !isDigit(t[0]) || !isDigit(t[1]) || !isDigit(t[2]) || len(t) > 3 && t[3] != ' ' {
+		return 0, 0, badRequest("the status is not three digits")
+	}
+	status = int(t[0]-'0')*100 + int(t[1]-'0')*10 + int(t[2]-'0')
+	if status < 100 || status > 599 {
+		return 0, 0, badRequest("the status is not between 100 and 599")
+	}
+	if !header.ValidValue(t[3:]) {
+		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidCharacters,
+			"control character in the reason phrase")
+	}
+	return status, v, nil
+}
+
+// adjustResponseFraming adjusts fr for the effects of the request and the
+// status on the response body (RFC 9112, 6.3, rules 1, 2 and 8).
+func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
+	s := h.Status
+	switch {
+	case s == http.StatusSwitchingProtocols:
+		if q.upgrade == "" || c.upgrade == "" || c.upgradeCount > 1 || !hasToken(q.upgrade, c.upgrade) {
+			return badRequest("101 response switches to a protocol that was not requested")
+		}
+		if fr.kind == chunkedBody || fr.length > 0 {
+			return newMalformedError(http.StatusBadRequest, detailTENotAllowed, "101 response has a body")
+		}
+		h.Upgrade = c.upgrade
+		h.Fields.Del(header.ContentLength)
+		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
+	case q.isCONNECT && s >= 200 && s < 300:
+		if fr.kind == chunkedBody {
+			return newMalformedError(http.StatusBadRequest, detailTransferEncoding,
+				"Transfer-Encoding is not allowed in a response to CONNECT")
+		}
+		h.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
+		fr.kind, fr.length, fr.keepAlive = upgradedRawBytes, 0, false
+	case s < 200 || s == 204:
+		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
+		// harmless, but any other length would consume the next message.
+		if fr.kind == chunkedBody {
+			return newMalformedError(http.StatusBadRequest, detailTENotAllowed,
+				"Transfer-Encoding is not allowed in a 1xx or 204 response")
+		}
+		if fr.length > 0 {
+			return newMalformedError(http.StatusBadRequest, detailLengthNotAllowed,
+				"Content-Length is not allowed in a 1xx or 204 response")
+		}
+		h.Fields.Del(header.ContentLength)
+		fr.kind, fr.length = noBody, 0
+	case q.isHEAD || s == 304:
+		fr.kind, fr.length = noBody, 0
+	case fr.kind == noBody:
+		fr.kind, fr.keepAlive = bodyUntilEOF, false
+	}
+	if q.isCONNECT || q.upgrade != "" {
+		// After a rejected upgrade, it is unknown how the peer interprets bytes
+		// that were already sent.
+		fr.keepAlive = fr.keepAlive && s < 200
+	}
+	return nil
+}
+
+// reasonPhrase returns the reason phrase that Envoy writes for status. The
+// upstream's reason phrase is not forwarded.
+func reasonPhrase(status int) string {
+	switch status {
+	case http.StatusRequestEntityTooLarge:
+		return "Payload Too Large"
+	case http.StatusRequestURITooLong:
+		return "URI Too Long"
+	case http.StatusRequestedRangeNotSatisfiable:
+		return "Range Not Satisfiable"
+	case http.StatusTeapot, http.StatusUnavailableForLegalReasons:
+		return "Unknown"
+	}
+	return cmp.Or(http.StatusText(status), "Unknown")
+}

@@ -1,0 +1,27 @@
+package h2
+
+import "testing"
+
+// TestSentDataAllowsMoreControlFrames verifies that a peer that has been sent a
+// lot of data may exceed the normal control frame burst, up to maxEarnedTokens.
+func TestSentDataAllowsMoreControlFrames(t *testing.T) {
+	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
+	c.out.dataFramesSent.Add(1000)
+	for i := range 1000*controlFramesPerDataFrame + 10 {
+		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
+			t.Fatalf("frame %d: %v", i, err)
+		}
+	}
+	if c.chargeControlFrames(1, "WINDOW_UPDATE") == nil {
+		t.Error("there is no limit")
+	}
+	c.out.dataFramesSent.Add(1 << 40)
+	for range maxExtraControlFrames {
+		if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if c.chargeControlFrames(1, "WINDOW_UPDATE") == nil {
+		t.Error("what is earned has no bound")
+	}
+}

@@ -1,0 +1,267 @@
+package h2
+
+import (
+	"math"
+	"testing"
+	"time"
+	"unsafe"
+)
+
+// This file tests the window arithmetic with tables, because scenes would need
+// megabytes of data to cover it.
+
+const (
+	kib = 1 << 10
+	mib = 1 << 20
+)
+
+func TestWindowShareMarks(t *testing.T) {
+	for _, want := range []sendWindowSharing{
+		{
+			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
+			mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
+			mediumStreamQuota: kib, smallStreamQuota: kib,
+		},
+		{
+			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128,
+			smallQuotaThreshold: 65532,
+			mediumStreamQuota:   16383, smallStreamQuota: 2621,
+		},
+		{
+			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
+			mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
+			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
+		},
+		{
+			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
+			mediumQuotaThreshold: 512 * kib,
+			smallQuotaThreshold:  128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
+		},
+	} {
+		var got sendWindowSharing
+		got.updateThresholds(want.maxConnWindow)
+		if got.updateThresholds(want.maxConnWindow - 1); got != want {
+			t.Errorf("%+v, want\n%+v", got, want)
+		}
+	}
+}
+
+// TestSendAllowance verifies how much a stream may send with ztunnel's windows
+// of 16 MiB per connection and 4 MiB per stream.
+func TestSendAllowance(t *testing.T) {
+	const last = 2796202
+	for _, c := range []struct {
+		name             string
+		left, sent, read int64
+		credited         bool
+		want             int64
+	}{
+		{name: "alone: all above the reserve", left: 16 * mib, want: 8*mib + kib},
+		{name: "beside an eighth of others", left: 13 * mib, sent: mib, want: 5*mib + kib},
+		{name: "beside more: half its own window", left: 13*mib - 1, sent: mib, want: mib + kib},
+		{name: "… unless it has had credit", left: 13*mib - 1, sent: mib, credited: true, want: 5*mib + kib - 1},
+		{name: "… to the byte", left: 11 * mib, sent: 2 * mib, want: kib},
+		{name: "a frame above the reserve", left: 8*mib + 31*kib, credited: true, want: 32 * kib},
+		{
+			name: "less: no more than it leaves above the last line", left: 8*mib + 31*kib - 1, credited: true,
+			want: 8*mib + 31*kib - 1 - last,
+		},
+		{
+			name: "… what is under way counts", left: 5 * mib, sent: 2 * mib, read: mib, credited: true,
+			want: 4*mib - last,
+		},
+		{name: "below it: a page", left: mib, sent: 100 * kib, read: 50 * kib, want: 206 * kib},
+		{name: "… down to the next line", left: 600 * kib, want: 88 * kib},
+		{name: "below that: a small message", left: 500 * kib, sent: 9000, read: 8000, want: 4242},
+		{name: "… down to the next line", left: 129 * kib, sent: 9000, read: 9000, want: kib},
+		{name: "at last what was read counts too", left: 128 * kib, sent: 5000, read: 5000, want: 242},
+		{name: "… as far as there is any", left: 7, want: 7},
+	} {
+		s := newStream(newConn(nil, Options{}, false), 1)
+		s.conn.out.windowSharing.updateThresholds(16 * mib)
+		s.conn.out.connSendWindow = c.left
+		s.send.initWindow(4 * mib)
+		s.send.window, s.send.peerReadBytes, s.send.creditReceived = 4*mib-c.sent, c.read, c.credited
+		if got := s.usableConnWindow(); got != c.want {
+			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+// TestInferPeerReads verifies that data from the peer counts as evidence of
+// reading. The estimate is capped at a third of the window or, if larger, at
+// the largest single credit up to half the window.
+func TestInferPeerReads(t *testing.T) {
+	s := newStream(newConn(nil, Options{}, false), 1)
+	s.send.initWindow(1200)
+	for i, step := range []struct {
+		sent, credit int64
+		peerSends    bool
+		read, most   int64
+	}{
+		{sent: 100, peerSends: true, most: 1200}, // the data may have crossed in transit
+		{sent: 100, most: 1200},
+		{peerSends: true, read: 100, most: 1200},
+		{sent: 900, peerSends: true, read: 200, most: 1200},
+		{peerSends: true, read: 400, most: 1200},
+		{credit: 50, read: 350, most: 1200},
+		{credit: 450, most: 1200},
+		{peerSends: true, read: 450, most: 1200},
+		{credit: 700, most: 1300},
+		{sent: 1000, peerSends: true, most: 1300},
+		{peerSends: true, read: 650, most: 1300},
+	} {
+		if s.send.window -= step.sent; step.credit > 0 {
+			s.addSendCredit(step.credit)
+		}
+		if step.peerSends {
+			s.dataFramesReceived.Add(1)
+		}
+		if s.estimatePeerReadBytes(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow,
+				step.read, step.most)
+		}
+	}
+	if !s.send.creditReceived {
+		t.Error("credit is not noted")
+	}
+}
+
+func TestBudgetScalesWindows(t *testing.T) {
+	for _, c := range []struct {
+		requests, window, upTo, growth int64
+	}{
+		{0, 64 * kib, 4, 512 * kib},
+		{4, 64 * kib, 4, 512 * kib},
+		{5, 32 * kib, 8, 128 * kib},
+		{64, 4 * kib, 64, 128 * kib},
+		{65, 2 * kib, math.MaxInt64, 128 * kib},
+		{10000, 2 * kib, math.MaxInt64, 128 * kib},
+	} {
+		b := NewBudget(mib)
+		upTo, usual := b.ScaleWindows(c.requests)
+		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
+			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
+		}
+		if large, small := b.initialWindow(mib, false),
+			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
+			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
+		}
+		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.Grown() != c.growth {
+			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.Grown(), c.growth)
+		}
+	}
+}
+
+// TestTunnelCountScalesWindows verifies that the initial tunnel window is
+// halved when all tunnel windows together exceed half the budget. It is doubled
+// when they use less than an eighth, until the configured window applies again.
+func TestTunnelCountScalesWindows(t *testing.T) {
+	b := NewBudget(mib)
+	for _, c := range []struct{ tunnels, window int64 }{
+		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib},
+		{4, 32 * kib}, {3, mib}, {0, mib},
+		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
+	} {
+		for b.tunnelCount.Load() < c.tunnels {
+			b.adjustTunnelCount(1)
+		}
+		for b.tunnelCount.Load() > c.tunnels {
+			b.adjustTunnelCount(-1)
+		}
+		if got, ours := b.initialWindow(mib, false), b.initialWindow(mib, true); got != c.window || ours != mib {
+			t.Errorf("%d tunnels: %d, want %d; streams of this side %d", c.tunnels, got, c.window, ours)
+		}
+	}
+}
+
+func TestBudgetHalfLimitThresholds(t *testing.T) {
+	b := NewBudget(1)
+	if b.SetLimit(100); b.Limit() != 100 || b.Hold(51) || !b.Hold(49) || !b.Hold(1) || b.Hold(1) {
+		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
+	}
+	if b.Release(1); b.HeldBytes() != 49 {
+		t.Errorf("%d are held", b.HeldBytes())
+	}
+	if b.addQueuedBytes(50); b.shouldShrinkWindows() {
+		t.Error("half is not more than half")
+	}
+	if b.addQueuedBytes(1); !b.shouldShrinkWindows() {
+		t.Error("more than half waits")
+	}
+	b.reserveWindowGrowth(2)
+	if b.releaseWindowGrowth(1); b.Grown() != 1 {
+		t.Errorf("grown by %d", b.Grown())
+	}
+}
+
+// TestWindowTargetForHighRTT verifies the target window on a high-latency path,
+// where the read rate is sampled anew for each round trip.
+func TestWindowTargetForHighRTT(t *testing.T) {
+	const rtt = 10
+	for _, c := range []struct{ now, read, want, since, readAfter int64 }{
+		{now: 109, read: 300, want: 2400, since: 100, readAfter: 300},
+		{now: 110, read: 300, want: 2400, since: 110},
+		{now: 140, read: 300, want: 600, since: 140},
+		{now: 110, read: 900, want: 4000, since: 110},
+	} {
+		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read}
+		if got := w.targetSizeForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since ||
+			w.sampleBytes != c.readAfter {
+			t.Errorf("%+v: wants %d, %+v", c, got, w)
+		}
+	}
+}
+
+func TestWindowTargetForLowRTT(t *testing.T) {
+	const rtt = 10
+	for _, c := range []struct {
+		now, read   int64
+		queued      int
+		first       bool
+		want, since int64
+	}{
+		{now: 109, read: 500, queued: 124, want: 2000, since: 109},
+		{now: 109, read: 499, since: 100},
+		{now: 109, read: 500, queued: 125, since: 109},
+		{now: 110, read: 500, since: 110},
+		{now: 109, read: 500, first: true, since: 109},
+	} {
+		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read, sampledBefore: !c.first}
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since ||
+			!w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
+			t.Errorf("%+v: wants %d, %+v", c, got, w)
+		}
+	}
+}
+
+func TestRTTIncreaseDetection(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		known  time.Duration
+		recent [3]time.Duration
+		want   time.Duration
+	}{
+		{ms, [3]time.Duration{8 * ms, 9 * ms, 9 * ms}, 8 * ms},
+		{ms, [3]time.Duration{9 * ms, 9 * ms, 8*ms - 1}, ms},
+		{5 * ms, [3]time.Duration{20 * ms, 15 * ms, 20 * ms}, 15 * ms},
+		{5 * ms, [3]time.Duration{15*ms - 1, 20 * ms, 20 * ms}, 5 * ms},
+	} {
+		var p rttEstimator
+		for i, d := range c.recent {
+			p.recentProbes[i].Store(int64(d))
+		}
+		if got := p.adjustForRTTIncrease(c.known); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
+// TestStreamFitsIn512Bytes guards the size of Stream. The next size class of
+// the Go allocator is 576 bytes, and objects of that size with pointers also
+// carry a header.
+func TestStreamFitsIn512Bytes(t *testing.T) {
+	if n := unsafe.Sizeof(Stream{}); n > 512 {
+		t.Errorf("a stream has %d bytes", n)
+	}
+}

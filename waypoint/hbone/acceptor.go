@@ -1,0 +1,321 @@
+package hbone
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+)
+
+// An Acceptor serves an HBONE port. It turns accepted TCP connections into
+// HTTP/2 connections and passes their streams to Handler.
+type Acceptor struct {
+	// TLSConfig returns the TLS configuration for a new connection, and is
+	// called for each one. If it returns an error, the connection is closed.
+	TLSConfig func() (*tls.Config, error)
+	// H2Options returns the HTTP/2 options for a new connection.
+	H2Options func() h2.Options
+	// Handler serves one stream. conn is the same for all streams of a
+	// connection.
+	Handler func(s *h2.Stream, conn *Conn)
+	// OnOpen, if non-nil, is called after a connection's handshake, and may set
+	// conn.Data.
+	OnOpen func(conn *Conn)
+	// ShouldShed reports whether to reject a new stream on conn while too much
+	// unread data is in memory (see [h2.Options.Overloaded]). If it is nil, all
+	// such streams are rejected.
+	ShouldShed func(conn *Conn) (reject bool)
+	// OnHandshakeError, if non-nil, is called for each connection whose TLS
+	// handshake fails.
+	OnHandshakeError func(remote net.Addr, err error)
+	// OnTunnelsParked, if non-nil, is called with the number of tunnels that
+	// have just released resources: their goroutines because they are idle, or
+	// all of their memory because the client disconnected.
+	OnTunnelsParked func(n int)
+	// Limit caps the open connections of all acceptors that share it. If it is
+	// nil, there is no limit.
+	Limit *ConnLimit
+	// PendingConns caps the connections that have not opened a stream yet,
+	// across all acceptors that share it. If it is nil, there is no limit.
+	PendingConns *PendingConnLimiter
+	Logger       *slog.Logger
+
+	Stats AcceptStats
+
+	mu    sync.Mutex
+	conns map[*Conn]struct{}
+	drain *DrainOptions // nil unless the acceptor is draining
+}
+
+// A ConnLimit caps the number of open connections, counted from accept to
+// close. As in Envoy, a connection beyond the limit is closed immediately, so
+// that its client tries another endpoint.
+type ConnLimit struct {
+	Max      int64
+	Rejected atomic.Uint64
+
+	openConns atomic.Int64
+}
+
+// tryAcquire counts a new connection and reports whether it is within the
+// limit. A nil limit accepts every connection.
+func (l *ConnLimit) tryAcquire() bool {
+	if l == nil || l.openConns.Add(1) <= l.Max {
+		return true
+	}
+	l.openConns.Add(-1)
+	l.Rejected.Add(1)
+	return false
+}
+
+func (l *ConnLimit) release() {
+	if l != nil {
+		l.openConns.Add(-1)
+	}
+}
+
+// DrainOptions control how [Acceptor.Drain] shuts down connections.
+type DrainOptions struct {
+	// Grace is how long streams may continue after their connection's GOAWAY.
+	// Zero means no limit.
+	Grace time.Duration
+	// NewConnGrace is how long a connection is served before it receives a
+	// GOAWAY, if it arrives during the drain or has not opened a stream yet.
+	NewConnGrace time.Duration
+}
+
+// AcceptStats holds connection counters. Active is a gauge.
+type AcceptStats struct {
+	Accepted        atomic.Uint64
+	Active          atomic.Int64
+	HandshakeFailed atomic.Uint64
+}
+
+// A Conn is an accepted HBONE connection.
+type Conn struct {
+	ID    uint64
+	TLS   tls.ConnectionState
+	Local net.Addr
+	// Remote is the address of the client, the pod whose certificate was
+	// presented.
+	Remote net.Addr
+	// UserData is for use by the owner of the [Acceptor].
+	UserData any
+
+	h2 *h2.Conn
+}
+
+// handshakeTimeout limits the time from TCP accept to the end of the TLS
+// handshake. ztunnel allows 10 s in total to establish a connection.
+const handshakeTimeout = 10 * time.Second
+
+// Serve accepts connections from l until l is closed or ctx is done.
+func (a *Acceptor) Serve(ctx context.Context, l net.Listener) error {
+	closed := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		_ = l.Close()
+		close(closed)
+	})
+	defer func() {
+		// Accept fails before Close has released the socket. Wait for Close, so
+		// that the caller can listen on the same address again.
+		if !stop() {
+			<-closed
+		}
+	}()
+	done := make(chan struct{})
+	defer close(done)
+	go a.parkIdleLoop(done)
+	var pause time.Duration
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return nil
+			}
+			// The process has most likely run out of file descriptors. Wait for
+			// other connections to close.
+			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+			a.Logger.Warn("accept failed", "listener", l.Addr().String(), "error", err, "pause", pause)
+			time.Sleep(pause)
+			continue
+		}
+		pause = 0
+		if !a.Limit.tryAcquire() {
+			_ = c.Close()
+			if a.Limit.Rejected.Load() == 1 {
+				a.Logger.Warn("downstream connection limit reached; rejecting new connections", "limit", a.Limit.Max,
+					"remote", c.RemoteAddr().String())
+			}
+			continue
+		}
+		go func() {
+			defer a.Limit.release()
+			a.serveConn(c)
+		}()
+	}
+}
+
+// serveConn performs the TLS handshake on raw and serves it until it is closed.
+func (a *Acceptor) serveConn(raw net.Conn) {
+	id := a.Stats.Accepted.Add(1)
+	pending := a.PendingConns.add(raw)
+	defer a.PendingConns.remove(pending)
+	cfg, err := a.TLSConfig()
+	if err != nil {
+		a.Logger.Warn("rejected downstream connection", "remote", raw.RemoteAddr().String(), "error", err)
+		a.Stats.HandshakeFailed.Add(1)
+		_ = raw.Close()
+		return
+	}
+	c := TLSServer(raw, cfg)
+	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
+	err = c.HandshakeContext(ctx)
+	cancel()
+	if err != nil {
+		a.Logger.Debug("TLS handshake failed", "remote", raw.RemoteAddr().String(), "error", err)
+		if a.OnHandshakeError != nil {
+			a.OnHandshakeError(raw.RemoteAddr(), err)
+		}
+		a.Stats.HandshakeFailed.Add(1)
+		_ = raw.Close()
+		return
+	}
+	conn := &Conn{ID: id, TLS: c.ConnectionState(), Local: raw.LocalAddr(), Remote: raw.RemoteAddr()}
+	if a.OnOpen != nil {
+		a.OnOpen(conn)
+	}
+	options := a.H2Options()
+	if a.ShouldShed != nil {
+		options.Overloaded = func() bool { return a.ShouldShed(conn) }
+	}
+	conn.h2 = h2.NewServer(c, options, func(s *h2.Stream) {
+		a.PendingConns.remove(pending)
+		a.Handler(s, conn)
+	})
+
+	a.mu.Lock()
+	if a.conns == nil {
+		a.conns = map[*Conn]struct{}{}
+	}
+	a.conns[conn] = struct{}{}
+	drain := a.drain
+	a.mu.Unlock()
+	if drain != nil {
+		drain.shutdownAfterGrace(conn)
+	}
+	a.Stats.Active.Add(1)
+	defer func() {
+		a.mu.Lock()
+		delete(a.conns, conn)
+		a.mu.Unlock()
+		a.Stats.Active.Add(-1)
+	}()
+	if err := conn.h2.Serve(); err != nil {
+		a.Logger.Debug("HBONE connection closed", "remote", raw.RemoteAddr().String(), "error", err)
+	}
+	if a.OnTunnelsParked != nil {
+		// Count the connection too, because it uses at least as much memory as
+		// a tunnel.
+		a.OnTunnelsParked(1 + int(conn.h2.Stats().StreamsOpenAtClose))
+	}
+}
+
+// idleParkInterval is how often idle tunnels are checked. A tunnel releases its
+// goroutine after one to two idle intervals. Parking is not worthwhile for a
+// client that sends a request every second, and costs a quieter client a few
+// microseconds.
+//
+// A goroutine's stack takes 8 KiB, so with at least busyGoroutineCount
+// goroutines, tunnels are checked every busyParkInterval instead. The
+// goroutines are always counted at that shorter interval, because thousands of
+// tunnels can be opened within one idleParkInterval.
+const (
+	idleParkInterval   = time.Second
+	busyParkInterval   = idleParkInterval / 4
+	busyGoroutineCount = 1000
+)
+
+func (a *Acceptor) parkIdleLoop(done chan struct{}) {
+	tick := time.Tick(busyParkInterval)
+	last := time.Now()
+	for {
+		select {
+		case <-done:
+			return
+		case now := <-tick:
+			if now.Sub(last) < idleParkInterval-busyParkInterval/2 && runtime.NumGoroutine() < busyGoroutineCount {
+				continue
+			}
+			last = now
+			parked := 0
+			for _, c := range a.Conns() {
+				parked += c.h2.ParkIdle()
+			}
+			if parked > 0 && a.OnTunnelsParked != nil {
+				a.OnTunnelsParked(parked)
+			}
+		}
+	}
+}
+
+// H2 returns the underlying HTTP/2 connection.
+func (c *Conn) H2() *h2.Conn { return c.h2 }
+
+// Conns returns the open connections that have completed their TLS handshake.
+func (a *Acceptor) Conns() []*Conn {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Collect(maps.Keys(a.conns))
+}
+
+// Drain sends a GOAWAY on every connection, so that clients open new tunnels
+// elsewhere. It does not wait for the connections to close.
+//
+// Connections that arrive later, or have not opened a stream yet, are served
+// normally for d.NewConnGrace. A client that has just connected has requests
+// waiting for the connection. A GOAWAY would fail them, and ztunnel does not
+// retry. A GOAWAY is also unnecessary, because clients stop connecting once
+// they learn that the endpoint is being removed.
+func (a *Acceptor) Drain(d DrainOptions) {
+	a.mu.Lock()
+	a.drain = &d
+	conns := slices.Collect(maps.Keys(a.conns)) // later connections see a.drain
+	a.mu.Unlock()
+	for _, c := range conns {
+		if c.h2.Stats().StreamsOpened == 0 {
+			d.shutdownAfterGrace(c)
+		} else {
+			c.h2.Shutdown(d.Grace)
+		}
+	}
+}
+
+func (d *DrainOptions) shutdownAfterGrace(c *Conn) {
+	time.AfterFunc(d.NewConnGrace, func() { c.h2.Shutdown(d.Grace) })
+}
+
+// ActiveStreams returns the number of open streams on all connections.
+func (a *Acceptor) ActiveStreams() int {
+	n := 0
+	for _, c := range a.Conns() {
+		n += c.h2.ActiveStreams()
+	}
+	return n
+}
+
+// Close closes all connections immediately.
+func (a *Acceptor) Close() {
+	for _, c := range a.Conns() {
+		c.h2.Close(nil)
+	}
+}

@@ -1,0 +1,211 @@
+// Package history keeps the last 15 minutes of each Service's request rate,
+// error rate and P99 latency for the admin UI.
+//
+// Istio's standard metrics cannot provide this, because they label a request
+// with its backend and not with the Service that the client called. A request
+// costs one atomic addition and no allocation. Only Services with recent
+// traffic use memory, and no timer runs while there are none.
+package history
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+const (
+	// SampleInterval is the interval that one [Point] covers. At this
+	// resolution, a chart has a useful shape within a minute of the first
+	// request.
+	SampleInterval = 5 * time.Second
+	// PointsPerSeries is the number of points per Service, which cover 15
+	// minutes.
+	PointsPerSeries = 180
+	// maxServices limits memory use to about 20 MB. Further Services have no
+	// history until others become idle.
+	maxServices = 5000
+)
+
+// A Point summarizes the requests and TCP sessions that completed in one
+// [SampleInterval].
+type Point struct {
+	// Requests includes Errors and Denied.
+	Requests uint32 `json:"requests,omitempty"`
+	Errors   uint32 `json:"errors,omitempty"`
+	Denied   uint32 `json:"denied,omitempty"`
+	// P99 is the 99th percentile of the duration in microseconds, or 0 if no
+	// request was allowed. It is up to 25% too high. It excludes denied
+	// requests and TCP sessions.
+	P99 uint32 `json:"p99_us,omitempty"`
+}
+
+// A Series is the history of one Service.
+type Series struct {
+	// Points are in chronological order, and the last one ends at [Report.End].
+	Points []Point `json:"points"`
+	// Changes are the times at which the Service's routes, policies or
+	// endpoints changed, at most one per step.
+	Changes []time.Time `json:"changes,omitempty"`
+}
+
+// A Report is the recent traffic history of a set of Services. It is the
+// response of the /history admin endpoint.
+type Report struct {
+	End         time.Time `json:"end,omitzero"`
+	StepSeconds float64   `json:"step_seconds"`
+	// Changes are the times at which any configuration changed, at most one per
+	// step.
+	Changes []time.Time `json:"changes,omitempty"`
+	// Services omits the Services without traffic in the last 15 minutes.
+	Services map[string]Series `json:"services"`
+}
+
+// A Recorder collects the history of all Services. The zero value is ready to
+// use, and its methods are safe for concurrent use. Observe does nothing on a
+// nil Recorder.
+type Recorder struct {
+	mu                sync.Mutex
+	services          map[string]*serviceCounters
+	lastSampleTime    time.Time // of the latest point
+	configChangeTimes []time.Time
+	timer             *time.Timer
+	closed            bool
+}
+
+// Observe records a completed request or TCP session. The caller passes the
+// same handle for all telemetry records of one filter chain.
+func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
+	if h == nil {
+		return
+	}
+	s := handle.service.Load()
+	if s == nil || s.dropped.Load() {
+		s = h.countersForChain(r.FilterChain)
+		handle.service.Store(s)
+	}
+	s.countRecord(r)
+}
+
+// serviceHostFromName returns the host in the name of a Service's filter chain
+// or cluster, which istiod formats as "inbound-vip|80|http|HOST". It returns ""
+// for other names.
+func serviceHostFromName(name string) string {
+	if i := strings.LastIndexByte(name, '|'); i >= 0 {
+		return name[i+1:]
+	}
+	return ""
+}
+
+// countersForChain returns the counters of a filter chain's Service. It starts
+// periodic sampling if this is the first Service that the Recorder tracks.
+func (h *Recorder) countersForChain(chain string) *serviceCounters {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	host := serviceHostFromName(chain)
+	if h.services[host] == nil && len(h.services) >= maxServices {
+		host = "" // collects the traffic that no report includes
+	}
+	if s := h.services[host]; s != nil {
+		return s
+	}
+	if len(h.services) == 0 {
+		h.services, h.lastSampleTime = map[string]*serviceCounters{}, time.Now()
+		if !h.closed {
+			h.timer = time.AfterFunc(SampleInterval, h.sampleAllServices)
+		}
+	}
+	s := &serviceCounters{}
+	h.services[host] = s
+	return s
+}
+
+// sampleAllServices appends a point to every Service, and drops the Services
+// whose whole history is empty.
+func (h *Recorder) sampleAllServices() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lastSampleTime = h.lastSampleTime.Add(SampleInterval)
+	for host, s := range h.services {
+		// Retiring the shared counters lets their chains look for a free slot
+		// again.
+		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries ||
+			host == "" && len(h.services) < maxServices {
+			s.dropped.Store(true)
+			delete(h.services, host)
+		}
+	}
+	if len(h.services) > 0 && !h.closed {
+		h.timer.Reset(time.Until(h.lastSampleTime.Add(SampleInterval)))
+	}
+}
+
+// IsEmpty reports whether no Service has a history.
+func (h *Recorder) IsEmpty() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.services) == 0
+}
+
+// RecordConfigChange records that the filter chain or cluster with the given
+// name has changed.
+func (h *Recorder) RecordConfigChange(name string) {
+	now := time.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.configChangeTimes = appendChangeTime(h.configChangeTimes, now)
+	if s := h.services[serviceHostFromName(name)]; s != nil {
+		s.configChangeTimes = appendChangeTime(s.configChangeTimes, now)
+	}
+}
+
+// appendChangeTime appends the current time to the list of configuration change
+// times, unless the last entry is less than [SampleInterval] old.
+func appendChangeTime(changes []time.Time, now time.Time) []time.Time {
+	if n := len(changes); n > 0 && now.Sub(changes[n-1]) < SampleInterval {
+		return changes
+	}
+	return append(recentChanges(changes, now), now)
+}
+
+// recentChanges returns a copy of the configuration change times that fall
+// within the retained history.
+func recentChanges(changes []time.Time, now time.Time) []time.Time {
+	var out []time.Time
+	for _, at := range changes {
+		if now.Sub(at) < PointsPerSeries*SampleInterval {
+			out = append(out, at)
+		}
+	}
+	return out
+}
+
+// Report returns the history of the Services with the given host names.
+func (h *Recorder) Report(hosts []string) *Report {
+	now := time.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	report := &Report{
+		End: now, StepSeconds: SampleInterval.Seconds(), Changes: recentChanges(h.configChangeTimes, now),
+		Services: map[string]Series{},
+	}
+	if len(h.services) > 0 {
+		report.End = h.lastSampleTime
+	}
+	for _, host := range hosts {
+		if s := h.services[host]; s != nil && host != "" {
+			report.Services[host] = Series{Points: s.points(), Changes: recentChanges(s.configChangeTimes, now)}
+		}
+	}
+	return report
+}
+
+// Close stops sampling.
+func (h *Recorder) Close() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.closed = true; h.timer != nil {
+		h.timer.Stop()
+	}
+}

@@ -1,0 +1,105 @@
+package identity
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/binary"
+	"sync"
+	"time"
+)
+
+// A verifyCache records the certificate chains that have been verified against
+// a verifier's trust anchors. It is keyed by a hash of all bytes of the chain.
+// Workloads reconnect many times with a certificate that lives for a day, and
+// checking its signature was a sixth of the cost of a handshake.
+//
+// The cache holds facts about certificates, which are public, and none about
+// peers. Every handshake still proves that the peer has the private key, and
+// still checks names and pins. An entry is used only while all certificates of
+// its path are valid.
+//
+// Only accepted chains are cached, so a client without a mesh certificate
+// cannot fill the cache. Nothing is cached if revocation lists are configured,
+// because their results change over time. The cache lives as long as its
+// verifier, which is replaced when the trust anchors change.
+type verifiedChainCache struct {
+	mu     sync.Mutex
+	chains map[chainKey]validityPeriod
+}
+
+// maxCachedChains limits the number of entries in a verifyCache. A full cache
+// uses half a megabyte and covers as many identities as connect to a waypoint
+// in a day.
+const maxCachedChains = 4096
+
+// A chainKey is the hash of a certificate chain and the extended key usage that
+// it was verified for.
+type chainKey [sha256.Size]byte
+
+func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k chainKey) {
+	h := sha256.New()
+	var n [8]byte
+	write := func(v int) {
+		binary.BigEndian.PutUint64(n[:], uint64(v))
+		_, _ = h.Write(n[:]) // writing to a hash never fails
+	}
+	write(int(usage))
+	for _, c := range chain {
+		// The length prefix keeps different chains from having the same
+		// encoding.
+		write(len(c.Raw))
+		_, _ = h.Write(c.Raw)
+	}
+	h.Sum(k[:0])
+	return k
+}
+
+// A validityPeriod is the time range in which all certificates of a path are
+// valid.
+type validityPeriod struct{ notBefore, notAfter time.Time }
+
+func commonValidity(path []*x509.Certificate) (v validityPeriod) {
+	for i, c := range path {
+		if i == 0 || c.NotBefore.After(v.notBefore) {
+			v.notBefore = c.NotBefore
+		}
+		if i == 0 || c.NotAfter.Before(v.notAfter) {
+			v.notAfter = c.NotAfter
+		}
+	}
+	return v
+}
+
+// isVerified reports whether the chain with key k was accepted before and all
+// certificates of its path are valid at now. It evicts the entry if it has
+// expired.
+func (p *verifiedChainCache) isVerified(k chainKey, now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	v, ok := p.chains[k]
+	if !ok {
+		return false
+	}
+	if now.After(v.notAfter) {
+		delete(p.chains, k)
+		return false
+	}
+	return !now.Before(v.notBefore)
+}
+
+func (p *verifiedChainCache) add(k chainKey, v validityPeriod) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.chains == nil {
+		p.chains = map[chainKey]validityPeriod{}
+	}
+	if len(p.chains) >= maxCachedChains {
+		// Evict an arbitrary entry. That chain is verified again on its next
+		// use.
+		for old := range p.chains {
+			delete(p.chains, old)
+			break
+		}
+	}
+	p.chains[k] = v
+}

@@ -1,0 +1,14 @@
+package memory
+
+import "testing"
+
+// TestSheddingWithoutWorkKinds verifies that a Monitor can be over its limit
+// before any kind of work is registered.
+func TestSheddingWithoutWorkKinds(t *testing.T) {
+	m := NewMonitor(Options{Limit: 1, FairShare: NewFairShare(func() []Connection { return nil })})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.shedLoadLocked(1<<20, 0); m.shedding {
+		t.Error("the monitor sheds load although no work is in flight")
+	}
+}

@@ -1,0 +1,130 @@
+package memory
+
+import (
+	"log/slog"
+	"runtime"
+	"runtime/debug"
+	"sync"
+	"time"
+)
+
+// A Reclaimer runs the garbage collector and returns memory to the operating
+// system after a lot of it has become free: when a large configuration has been
+// compiled, or when many tunnels have gone idle or been closed. An idle Go
+// process would otherwise collect only every two minutes, and keep decoded
+// protobufs and goroutine stacks until then. The Reclaimer also releases the
+// executable's pages; see releaseBinaryPages.
+type Reclaimer struct {
+	Log *slog.Logger
+
+	mu                  sync.Mutex
+	parkedTunnels       int // parked or closed since the last release
+	lastReleaseAt       time.Time
+	lastReleaseDuration time.Duration
+	releaseScheduled    bool
+	configLoaded        bool // a configuration has been loaded before
+
+	largeConfigUpdates int  // excludes the first configuration
+	gcScheduled        bool // a collection after an update is pending
+}
+
+const (
+	// parkedTunnelThreshold is the number of parked tunnels that triggers a
+	// release. Their stacks add up to several megabytes, which justifies a
+	// collection of a few milliseconds on one core.
+	parkedTunnelThreshold = 500
+	// The time between two releases is releaseDelayFactor times the duration of
+	// the last one, but at most maxReleaseDelay. This limits the cost under a
+	// fluctuating load. With 10,000 tunnels, the delay is one or two seconds.
+	releaseDelayFactor = 20
+	maxReleaseDelay    = 10 * time.Second
+	// minReleaseDelay leaves time for related events to follow the first one,
+	// such as more tunnels parking or the next part of a configuration.
+	minReleaseDelay = time.Second
+	// heavyCompileTime is the compile time from which a configuration update
+	// leaves enough garbage, tens of megabytes, to justify a collection.
+	heavyCompileTime = 100 * time.Millisecond
+	// heavyUpdateBytes is the size of received xDS resources that justifies a
+	// collection even if little had to be compiled, as when one service is
+	// added to thousands.
+	heavyUpdateBytes = 8 << 20
+	// postUpdateGCDelay is the delay before the collection that follows a heavy
+	// update. It is shorter than the time between most pushes, and long enough
+	// for requests that were waiting for the push to proceed.
+	postUpdateGCDelay = 200 * time.Millisecond
+)
+
+// RecordParkedTunnels records that n tunnels have released their goroutines or
+// have closed. Once enough have done so, it schedules a release of memory.
+func (g *Reclaimer) RecordParkedTunnels(n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.parkedTunnels += n; g.parkedTunnels >= parkedTunnelThreshold {
+		g.scheduleReleaseLocked()
+	}
+}
+
+// RecordConfigLoad records that a configuration became active, with its compile
+// time and the size of the received resources in bytes. A large or slow update
+// schedules a garbage collection. The first configuration always schedules a
+// release of memory, because the process has just started.
+func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.configLoaded {
+		g.configLoaded = true
+		g.scheduleReleaseLocked()
+	} else if compileTime >= heavyCompileTime || bytes >= heavyUpdateBytes {
+		g.scheduleGCLocked()
+	}
+}
+
+// scheduleCollectLocked schedules a prompt collection after a heavy update, so
+// that it does not run during the next update. Memory is returned to the
+// operating system only if no other heavy update follows within
+// maxReleaseDelay, because that update would have to allocate it again. The
+// caller must hold g.mu.
+func (g *Reclaimer) scheduleGCLocked() {
+	if !g.gcScheduled {
+		g.gcScheduled = true
+		time.AfterFunc(postUpdateGCDelay, func() {
+			runtime.GC()
+			g.mu.Lock()
+			g.gcScheduled = false
+			g.mu.Unlock()
+		})
+	}
+	g.largeConfigUpdates++
+	n := g.largeConfigUpdates
+	time.AfterFunc(maxReleaseDelay, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.largeConfigUpdates == n {
+			g.scheduleReleaseLocked()
+		}
+	})
+}
+
+// scheduleReleaseLocked arranges for free memory to be returned to the
+// operating system soon. The caller must hold g.mu.
+func (g *Reclaimer) scheduleReleaseLocked() {
+	if g.releaseScheduled {
+		return
+	}
+	g.releaseScheduled = true
+	pause := min(releaseDelayFactor*g.lastReleaseDuration, maxReleaseDelay)
+	time.AfterFunc(max(minReleaseDelay, pause-time.Since(g.lastReleaseAt)), func() {
+		g.mu.Lock()
+		began := time.Now()
+		g.parkedTunnels, g.lastReleaseAt, g.releaseScheduled = 0, began, false
+		g.mu.Unlock()
+		debug.FreeOSMemory()
+		g.mu.Lock()
+		g.lastReleaseDuration = time.Since(began)
+		g.mu.Unlock()
+		if err := releaseBinaryPages(); err != nil {
+			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher",
+				"error", err)
+		}
+	})
+}

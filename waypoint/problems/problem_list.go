@@ -1,0 +1,217 @@
+// Package problems maintains the list of ongoing problems of a waypoint. Each
+// entry states the cause, the start time, the affected traffic, and how that
+// traffic is served in the meantime.
+//
+// Components of the waypoint act as sources that report their current problems,
+// and [List] tracks when each problem began. The list feeds the proxy's log,
+// the responses to istiod, /census, /top, the admin UI, and the
+// waypoint_problems metric with its alerts. Failures of individual requests are
+// handled by package diagnosis.
+package problems
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A Kind is a category of problem. Its string value appears in metrics and
+// JSON.
+type Kind string
+
+// The kinds of problems.
+const (
+	IstiodUnreachable      Kind = "istiod_away"        // no configuration updates arrive
+	CertificateUnavailable Kind = "certificate"        // missing, or expiring without renewal
+	CertificateRejected    Kind = "clients_refused"    // by the waypoint or by its clients
+	ServiceDown            Kind = "service_down"       // a service that filters call is down
+	PortClosed             Kind = "port_closed"        // a port cannot be opened
+	ConfigFailsClosed      Kind = "config_refused"     // invalid or unsupported; requests fail
+	ConfigStale            Kind = "config_behind"      // invalid or unsupported; last good is used
+	ConfigPartlySupported  Kind = "config_not_exactly" // applied, but not exactly as specified
+)
+
+// AllKinds lists every [Kind].
+var AllKinds = []Kind{
+	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
+	ConfigStale, ConfigPartlySupported,
+}
+
+var logMessagesByKind = map[Kind]string{
+	IstiodUnreachable:      "istiod is unreachable",
+	CertificateUnavailable: "workload certificate is missing or has not been renewed",
+	CertificateRejected:    "connections are failing certificate verification",
+	ServiceDown:            "an external service that filters depend on is unavailable",
+	PortClosed:             "failed to open a listener port",
+	ConfigFailsClosed:      "invalid or unsupported configuration; the affected requests fail closed",
+	ConfigStale:            "invalid or unsupported configuration; keeping the last valid version",
+	ConfigPartlySupported:  "some configuration is not fully supported",
+}
+
+// A ServingState describes how the affected traffic is served while a problem
+// lasts.
+type ServingState string
+
+// The serving states.
+const (
+	ServesAll      ServingState = "everything"
+	ServesLastGood ServingState = "last_good" // with the last valid configuration
+	ServesNone     ServingState = "nobody"
+)
+
+// A Problem is an ongoing fault of the waypoint.
+type Problem struct {
+	Kind Kind `json:"kind"`
+	// Reason describes the problem in one sentence. Hint suggests what to check
+	// or do, and is empty if Reason already makes that clear.
+	Reason string `json:"reason"`
+	Hint   string `json:"look_at,omitempty"`
+	// Error is the most recent error message, if any. It may change while
+	// Reason stays the same.
+	Error string `json:"error,omitempty"`
+	// Affects names the affected clients or part of the configuration. It is
+	// empty if the whole waypoint is affected.
+	Affects string       `json:"affects,omitempty"`
+	Serves  ServingState `json:"serves"`
+	// Since is the time at which the problem began. If a source leaves it zero,
+	// the [List] fills it in.
+	Since time.Time `json:"since"`
+	// ActiveAt is the time at which the condition becomes a problem if it
+	// persists. It is not reported before then. The zero value means
+	// immediately.
+	ActiveAt time.Time `json:"-"`
+}
+
+// A Source returns its current problems, as well as those that will become
+// active merely with the passage of time (see [Problem.ActiveAt]). If any other
+// event starts a problem, the source must signal the list's [Notifier].
+type Source func() []Problem
+
+// A List collects the problems of its sources. Its methods may be called from
+// any goroutine.
+type List struct {
+	log      *slog.Logger
+	notifier Notifier
+	sources  []Source
+
+	mu             sync.Mutex
+	firstSeen      map[problemKey]time.Time
+	loggedProblems map[problemKey]bool // keys have no affects
+}
+
+// A problemKey identifies a problem across successive polls of the sources.
+type problemKey struct {
+	kind            Kind
+	reason, affects string
+}
+
+// New returns a List of the given sources, which may be called from any
+// goroutine. notifier wakes [List.Run].
+func New(log *slog.Logger, notifier Notifier, sources ...Source) *List {
+	return &List{log: log, notifier: notifier, sources: sources}
+}
+
+// Current returns the active problems, oldest first.
+func (l *List) Current() []Problem {
+	all, _ := l.pollSources()
+	return all
+}
+
+// pollSources calls all sources and returns the active problems, oldest first.
+// It also returns the time at which the next pending problem becomes active, or
+// zero if there is none.
+func (l *List) pollSources() (all []Problem, due time.Time) {
+	all = []Problem{}
+	for _, source := range l.sources {
+		for _, p := range source() {
+			if !p.ActiveAt.After(time.Now()) {
+				all = append(all, p)
+			} else if due.IsZero() || p.ActiveAt.Before(due) {
+				due = p.ActiveAt
+			}
+		}
+	}
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	since := make(map[problemKey]time.Time, len(all))
+	for i := range all {
+		p := &all[i]
+		id := problemKey{p.Kind, p.Reason, p.Affects}
+		// A new error does not restart the clock.
+		if p.Kind == ConfigStale || p.Kind == ConfigFailsClosed {
+			id.reason = ""
+		}
+		if p.Since.IsZero() {
+			p.Since = now
+			if began, known := l.firstSeen[id]; known {
+				p.Since = began
+			}
+		}
+		since[id] = p.Since
+	}
+	l.firstSeen = since
+	slices.SortStableFunc(all, func(a, b Problem) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects))
+	})
+	return all, due
+}
+
+// LogChanges logs the problems that have begun or been resolved since the last
+// call. It writes one line per reason, however many parts are affected.
+func (l *List) LogChanges() { l.logChanges(l.Current()) }
+
+func (l *List) logChanges(all []Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	parts, last := map[problemKey]int{}, map[Kind]bool{}
+	for i := range all {
+		parts[problemKey{kind: all[i].Kind, reason: all[i].Reason}]++
+		last[all[i].Kind] = true
+	}
+	for i := range all {
+		p := &all[i]
+		id := problemKey{kind: p.Kind, reason: p.Reason}
+		n := parts[id]
+		if n == 0 || l.loggedProblems[id] {
+			continue
+		}
+		parts[id] = 0 // one line covers all parts
+		p.writeLog(l.log, n)
+	}
+	for id := range l.loggedProblems {
+		if !last[id.kind] {
+			last[id.kind] = true // log each kind only once
+			l.log.Info("resolved: "+logMessagesByKind[id.kind], "problem", string(id.kind))
+		}
+	}
+	l.loggedProblems = map[problemKey]bool{}
+	for id := range parts {
+		l.loggedProblems[id] = true
+	}
+}
+
+func (p *Problem) writeLog(log *slog.Logger, parts int) {
+	level := slog.LevelWarn
+	if p.Serves == ServesNone && p.Kind != ConfigFailsClosed {
+		level = slog.LevelError
+	}
+	attrs := []slog.Attr{slog.String("problem", string(p.Kind)), slog.String("why", p.Reason)}
+	if p.Hint != "" {
+		attrs = append(attrs, slog.String("look_at", p.Hint))
+	}
+	if p.Error != "" {
+		attrs = append(attrs, slog.String("error", p.Error))
+	}
+	if p.Affects != "" {
+		attrs = append(attrs, slog.String("affects", p.Affects))
+	}
+	if parts > 1 {
+		attrs = append(attrs, slog.Int("parts", parts))
+	}
+	log.LogAttrs(context.Background(), level, logMessagesByKind[p.Kind],
+		append(attrs, slog.String("serves", string(p.Serves)))...)
+}

@@ -1,0 +1,353 @@
+// Package push validates, compiles and activates the configuration that istiod
+// sends.
+//
+//   - push.go compiles each update and passes the result to [Options.Activate].
+//   - nack.go reports unapplied configuration to istiod and to the problem
+//     list.
+//   - emptyconfig.go delays a push that removes every listener or every
+//     cluster.
+//
+// Only the first Config waits until it is complete, because the pod is not
+// ready before then. Later Configs take effect immediately. A filter chain that
+// waits for a resource keeps its previous version (see package config), and a
+// request for a cluster that has no endpoints yet waits for them (see package
+// cluster).
+package push
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+)
+
+// Options holds the dependencies of an [Updater].
+type Options struct {
+	Compiler     config.Options
+	Secrets      *identity.Store
+	ActiveConfig *atomic.Pointer[compiled.Config]
+	// ApplyWorkloads handles workload discovery (WDS) updates.
+	ApplyWorkloads func(*xdsclient.Update) []xdsclient.Rejection
+	// Activate makes p the active Config. clusters names the clusters that may
+	// differ from the previous Config. The returned error identifies a port
+	// that could not be bound.
+	Activate        func(p *compiled.Config, clusters iter.Seq[string]) error
+	MemoryReclaimer *memory.Reclaimer
+	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
+	Log             *slog.Logger
+}
+
+// An Updater turns xDS updates from istiod into the active Config.
+//
+// The xDS client calls [Updater.Apply], which validates, stores and compiles
+// each update, so that the response to istiod can report unsupported
+// configuration. [Updater.Run] runs in a separate goroutine. It compiles when
+// endpoints or secrets arrive, and activates the result.
+type Updater struct {
+	Options
+	XDS *xdsclient.Client // must be set before Run
+
+	// CompileCount is the number of compilations. Like the next two fields, it
+	// is read by the admin endpoints and metrics.
+	CompileCount     atomic.Uint64
+	LastCompileNanos atomic.Int64 // duration of the last compilation
+	LastActivated    atomic.Int64 // Unix nanoseconds; 0 before the first
+
+	compiler *config.Compiler
+	checker  *config.Checker   // used only by Apply
+	wakeup   problems.Notifier // wakes Run when an update arrives
+
+	mu             sync.Mutex
+	resources      config.Resources
+	pendingChanges config.ResourceChanges // since the last compilation
+	latestConfig   *compiled.Config
+	// recompiledClusters holds the clusters touched by compilations that Run
+	// has not seen yet.
+	recompiledClusters map[string]bool
+	forceCompile       atomic.Bool // set when a secret changes or a wait times out
+
+	// activeReport holds the faults of the active Config, as of the last
+	// activeConfigReport call while that Config was the newest.
+	activeReport *config.Report
+
+	// pendingClusters holds the clusters that may differ from the active Config
+	// or have been removed. Only Run uses it.
+	pendingClusters  map[string]bool
+	emptyConfigGuard emptyConfigGuard
+	receivedBytes    atomic.Int64 // since the last activation
+	bindErr          atomic.Pointer[error]
+}
+
+// secretRetentionDelay is how long a secret is kept after the configuration
+// stops referring to it, for the benefit of requests that started earlier.
+const secretRetentionDelay = 5 * time.Second
+
+// New returns an Updater that has no configuration yet.
+func New(o Options) *Updater {
+	return &Updater{
+		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(),
+		pendingChanges: config.ResourceChanges{}, wakeup: problems.NewNotifier(),
+		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{},
+		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
+	}
+}
+
+// Apply implements [xdsclient.Handler]. It validates and stores the resources
+// in up, and returns a rejection for each validation error.
+func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
+	switch up.TypeURL {
+	case xdsclient.TypeWorkload:
+		return u.ApplyWorkloads(up)
+	case xdsclient.TypeSecret:
+		return u.applySecrets(up)
+	}
+	var rejected []xdsclient.Rejection
+	good := config.ResourceSet{}
+	for _, r := range up.Changed {
+		u.receivedBytes.Add(int64(r.Len()))
+		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, RawFields: r.Fields},
+			u.acceptedResource(up.TypeURL, r.Name))
+		for _, p := range invalid {
+			rejected = append(rejected, r.Reject(p.Field, p.Reason))
+		}
+		if len(invalid) == 0 {
+			good[r.Name] = accepted
+		}
+	}
+	u.mu.Lock()
+	if set := u.resources.ByType(up.TypeURL, true); set != nil {
+		maps.Copy(set, good)
+		for _, name := range up.Removed {
+			delete(set, name)
+		}
+		u.pendingChanges[up.TypeURL] = append(slices.AppendSeq(u.pendingChanges[up.TypeURL], maps.Keys(good)),
+			up.Removed...)
+	}
+	// Endpoints arrive in many responses, so Run compiles them in batches.
+	if up.TypeURL != xdsclient.TypeEndpoint {
+		u.compile()
+	}
+	u.mu.Unlock()
+	u.wakeup.Notify()
+	return rejected
+}
+
+// acceptedResource returns the last accepted version of the named resource, or
+// the zero Resource if there is none.
+func (u *Updater) acceptedResource(typeURL, name string) config.Resource {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.resources.ByType(typeURL, false)[name]
+}
+
+func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
+	var rejected []xdsclient.Rejection
+	for _, r := range up.Changed {
+		m, err := r.Message()
+		if err == nil {
+			if sec, ok := m.(*tlsv3.Secret); ok {
+				err = u.Secrets.SetXDSSecret(r.Name, r.Version, sec)
+			} else {
+				err = fmt.Errorf("expected a Secret, got %T", m)
+			}
+		}
+		if err != nil {
+			rejected = append(rejected, r.Reject("", err.Error()))
+		}
+	}
+	for _, name := range up.Removed {
+		u.Secrets.MarkXDSSecretRemoved(name)
+	}
+	u.wakeup.Notify()
+	return rejected
+}
+
+// FiltersChanged schedules the recompilation of filters that were waiting for
+// something, such as a Wasm module. It may be called from any goroutine.
+func (u *Updater) FiltersChanged() {
+	u.mu.Lock()
+	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
+	u.mu.Unlock()
+	u.wakeup.Notify()
+}
+
+// Run compiles and activates configuration changes until ctx is canceled.
+func (u *Updater) Run(ctx context.Context) error {
+	// Readiness and warming clusters may depend on a secret.
+	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.wakeup.Notify() })
+	defer cancel()
+	var emptyDelayOver, waitOver <-chan time.Time
+	for {
+		// The last round may have changed the list of problems.
+		u.ProblemNotifier.Notify()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-u.wakeup:
+		case <-emptyDelayOver:
+		case <-waitOver:
+			u.forceCompile.Store(true)
+		}
+		p := u.compileLatest()
+		waitOver = u.nextWarmingTimeout()
+		if wait := u.emptyConfigGuard.remainingDelay(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
+			emptyDelayOver = time.After(wait)
+			continue
+		}
+		if u.LastActivated.Load() != 0 || u.isInitialConfigComplete(p) {
+			u.activateConfig(p)
+		}
+	}
+}
+
+// compileLatest compiles any pending changes and returns the newest Config. It
+// adds the recompiled clusters to pendingClusters.
+func (u *Updater) compileLatest() *compiled.Config {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	p := u.compile()
+	maps.Copy(u.pendingClusters, u.recompiledClusters)
+	u.recompiledClusters = map[string]bool{}
+	return p
+}
+
+// nextWarmingTimeout returns a channel that fires when a cluster or a chain
+// stops waiting for a resource. It returns nil if nothing is waiting.
+func (u *Updater) nextWarmingTimeout() <-chan time.Time {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if next := u.compiler.NextWaitDeadline(); !next.IsZero() {
+		return time.After(time.Until(next))
+	}
+	return nil
+}
+
+// compile compiles the pending changes, updates the xDS subscriptions and
+// returns the newest Config. The caller must hold u.mu. Compiling one endpoint
+// change takes milliseconds, so holding the lock does not noticeably delay the
+// response to the next push.
+func (u *Updater) compile() *compiled.Config {
+	changes := u.pendingChanges
+	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latestConfig != nil {
+		return u.latestConfig
+	}
+	u.pendingChanges = config.ResourceChanges{}
+	began := time.Now()
+	p := u.compiler.CompileChanged(u.resources, changes)
+	u.CompileCount.Add(1)
+	u.LastCompileNanos.Store(int64(time.Since(began)))
+	u.latestConfig = p
+	for _, name := range u.compiler.PossiblyChangedClusters() {
+		u.recompiledClusters[name] = true
+	}
+	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints refer to no other resources
+		u.updateSubscriptions()
+	}
+	return p
+}
+
+// updateSubscriptions subscribes to the endpoints, extension configs, routes
+// and secrets that the compiled configuration refers to. The caller must hold
+// u.mu.
+func (u *Updater) updateSubscriptions() {
+	added, removed := u.compiler.EDSChanges()
+	// If the cluster returns, it must wait for a new assignment.
+	for _, name := range removed {
+		delete(u.resources.Endpoints, name)
+	}
+	u.XDS.Unsubscribe(xdsclient.TypeEndpoint, removed...)
+	u.XDS.Subscribe(xdsclient.TypeEndpoint, added...)
+	u.setSubscription(xdsclient.TypeExtensionConfig, u.compiler.ECDSNames())
+	u.setSubscription(xdsclient.TypeRoute, u.compiler.RDSNames())
+	var ads []string
+	for _, sec := range u.compiler.SecretNames() {
+		u.Secrets.RequireSecret(sec.Name)
+		if sec.ADS {
+			ads = append(ads, sec.Name)
+		}
+	}
+	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
+}
+
+// setSubscription subscribes to the sorted names and forgets all other
+// resources of the type. istiod does not report that such a resource was
+// deleted, so a stale copy would take effect if its name were used again.
+func (u *Updater) setSubscription(typeURL string, names []string) {
+	u.XDS.SetNames(typeURL, names...)
+	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
+		_, subscribed := slices.BinarySearch(names, name)
+		return !subscribed
+	})
+}
+
+// isInitialConfigComplete reports whether p can be the first Config. Like
+// Envoy, the proxy waits indefinitely for its first listeners, clusters and
+// endpoints.
+func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
+	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
+	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
+		return false
+	}
+	for _, c := range p.Clusters {
+		if !c.Warm {
+			return false
+		}
+	}
+	return true
+}
+
+func (u *Updater) activateConfig(p *compiled.Config) {
+	err := u.Activate(p, maps.Keys(u.pendingClusters))
+	u.pendingClusters = map[string]bool{}
+	u.bindErr.Store(&err)
+	// Readiness depends on this, so set it only after the ports are open.
+	u.LastActivated.Store(time.Now().UnixNano())
+	u.MemoryReclaimer.RecordConfigLoad(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
+	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
+}
+
+// pruneSecrets removes the secrets that the active configuration does not refer
+// to.
+func (u *Updater) pruneSecrets() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.latestConfig != u.ActiveConfig.Load() {
+		return // the next activation prunes again
+	}
+	var names []string
+	for _, sec := range u.compiler.SecretNames() {
+		names = append(names, sec.Name)
+	}
+	u.Secrets.RetainXDSSecrets(names)
+}
+
+// BindError returns the error for a port of the active configuration that could
+// not be bound, or nil if all ports are open.
+func (u *Updater) BindError() error {
+	if e := u.bindErr.Load(); e != nil {
+		return *e
+	}
+	return nil
+}
+
+// Report returns the unsupported-configuration report for the most recently
+// compiled configuration.
+func (u *Updater) Report() *config.Report {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.compiler.Report()
+}

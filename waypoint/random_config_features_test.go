@@ -1,0 +1,351 @@
+package waypoint_test
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
+	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	wasmhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	netrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	xdstype "github.com/cncf/xds/go/udpa/type/v1"
+)
+
+// A featureSupportKind classifies a configFeature by how the waypoint handles
+// it.
+type featureSupportKind uint8
+
+const (
+	featureSupported   featureSupportKind = iota
+	featureUnsupported                    // not supported, and could deny requests
+	featureIgnored                        // not supported, but affects no decision
+	featureInvalid                        // Envoy would also reject it
+)
+
+// A configFeature is a filter, route or setting that a random configuration may
+// contain. It applies to the HTTP port, or to both ports if it is a network
+// filter.
+type configFeature struct {
+	name             string
+	kind             featureSupportKind
+	editHCM          func(*hcmv3.HttpConnectionManager)
+	newNetworkFilter func() *listenerv3.Filter
+	effect           inFlightEffect
+}
+
+// An inFlightEffect describes how adding a configFeature affects in-flight
+// requests.
+type inFlightEffect uint8
+
+const (
+	effectOther inFlightEffect = iota
+	// effectGuard marks a filter that could reject requests. filterCallCounts
+	// counts its calls.
+	effectAccessControl
+	effectRewrite // a filter that changes request headers
+	// effectRouteOnly marks an unsupported route, which fails closed only for
+	// the requests that match it.
+	effectRouteOnly
+)
+
+// namesWithEffect returns the names of the features in s whose effect on
+// in-flight requests is one of the given effects.
+func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []string) {
+	for _, p := range s {
+		if slices.Contains(effects, p.effect) {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
+// A configFeatureList is the configuration of a service. It lists the features
+// in the order in which they are applied.
+type configFeatureList []*configFeature
+
+func (s configFeatureList) String() string { return strings.Join(s.names(nil), ", ") }
+
+func (s configFeatureList) names(exclude []featureSupportKind) (names []string) {
+next:
+	for _, p := range s {
+		for _, k := range exclude {
+			if p.kind == k {
+				continue next
+			}
+		}
+		names = append(names, p.name)
+	}
+	return names
+}
+
+// behaviorKey returns the joined names of the features in s that can affect a
+// response. It omits ignored and invalid features.
+func (s configFeatureList) responseBehaviorKey() string {
+	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
+}
+
+func (s configFeatureList) hasSupportKind(kind featureSupportKind) bool {
+	for _, p := range s {
+		if p.kind == kind {
+			return true
+		}
+	}
+	return false
+}
+
+var serviceFeatures = []configFeature{
+	{"DENY /a", featureSupported,
+		addHTTPFilterEdit(denyFilter(&rbacv3.Permission{
+			Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
+				Rule: &matcherv3.PathMatcher_Path{
+					Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
+				}}},
+		})), nil, effectOther},
+	{
+		"DENY POST", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
+		nil, effectOther,
+	},
+	{
+		"DENY who=one", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))),
+		nil, effectOther,
+	},
+	{
+		"DENY who=two", featureSupported, addHTTPFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))),
+		nil, effectOther,
+	},
+	{"who=one", featureSupported, addHTTPFilterEdit(setXWhoHeaderFilter("one")), nil, effectRewrite},
+	{"who=two", featureSupported, addHTTPFilterEdit(setXWhoHeaderFilter("two")), nil, effectRewrite},
+	{"ext_authz", featureSupported, addHTTPFilterEdit(extAuthzFilter()), nil, effectAccessControl},
+	{"first counter", featureSupported, addHTTPFilterEdit(countingFilter("first counter")), nil, effectAccessControl},
+	{"second counter", featureSupported, addHTTPFilterEdit(countingFilter("second counter")), nil, effectAccessControl},
+	{
+		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
+		nil, effectOther,
+	},
+	{"403 for /b", featureSupported, addRouteEdit("/b", directResponseRoute(403)), nil, effectOther},
+	{
+		"redirect of /a", featureSupported, addRouteEdit("/a",
+			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
+		nil, effectOther,
+	},
+	{"403 for all", featureSupported, addRouteEdit("/", directResponseRoute(403)), nil, effectOther},
+	{
+		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
+			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
+		}), effectOther,
+	},
+
+	{
+		"a transcoder", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct(
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther,
+	},
+	{
+		"an external processor", featureUnsupported, addHTTPFilterEdit(
+			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther,
+	},
+	{
+		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
+		nil, effectOther,
+	},
+	{
+		"OAuth", featureUnsupported,
+		addHTTPFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
+		nil, effectOther,
+	},
+	{
+		"an unknown network filter", featureUnsupported, nil,
+		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectOther,
+	},
+	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
+		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
+	}, nil, effectOther},
+	{
+		"an unknown action for /odd", featureUnsupported, addRouteEdit("/odd",
+			&routev3.Route{
+				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
+			}), nil, effectRouteOnly,
+	},
+	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1])
+		if r.GetRoute() != nil {
+			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
+			prependRoute(h, r)
+		}
+	}, nil, effectRouteOnly},
+
+	{"gRPC statistics", featureIgnored, addHTTPFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
+	{
+		"peer metadata", featureIgnored, addHTTPFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
+		nil, effectOther,
+	},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+	{
+		"delayed close", featureIgnored,
+		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectOther,
+	},
+	{
+		"metadata exchange", featureIgnored, nil,
+		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")), effectOther,
+	},
+
+	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
+		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
+			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}}})
+	}, nil, effectOther},
+	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(firstVirtualHostRoutes(h)[0])
+		r.Match = invalidRegexMatch
+		firstVirtualHostRoutes(h)[0] = r
+	}, nil, effectOther},
+}
+
+// connectListenerFeatures are the features for the connect_terminate listener,
+// which all tunnels pass through.
+var connectListenerFeatures = []configFeature{
+	{"DENY of tunnels to 10.97.0.1…", featureSupported,
+		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
+	{"DENY of tunnels to port 9000", featureSupported,
+		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+	{
+		"an unknown filter", featureUnsupported, addHTTPFilterEdit(emptyTypedStruct("example.com.Filter")),
+		nil, effectOther,
+	},
+}
+
+var invalidRegexMatch = &routev3.RouteMatch{
+	PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "/(("}},
+}
+
+func prefixMatch(p string) *routev3.RouteMatch {
+	return &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: p}}
+}
+
+func firstVirtualHostRoutes(h *hcmv3.HttpConnectionManager) []*routev3.Route {
+	return h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes()
+}
+
+func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
+	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstVirtualHostRoutes(h)...)
+}
+
+func addRouteEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
+	return func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(r)
+		r.Name, r.Match = path, prefixMatch(path)
+		prependRoute(h, r)
+	}
+}
+
+func directResponseRoute(status uint32) *routev3.Route {
+	return &routev3.Route{
+		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
+	}
+}
+
+// mustPackAny wraps m in an Any. It panics on error, because the tests pack
+// only known messages.
+func mustPackAny(m proto.Message) *anypb.Any {
+	a, err := anypb.New(m)
+	if err != nil {
+		panic(err)
+	}
+	return a
+}
+
+func addHTTPFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
+	return func(h *hcmv3.HttpConnectionManager) {
+		f := &hcmv3.HttpFilter{
+			Name:       string(config.ProtoReflect().Descriptor().Name()),
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustPackAny(config)},
+		}
+		h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
+	}
+}
+
+func networkFilterFactory(config proto.Message) func() *listenerv3.Filter {
+	return func() *listenerv3.Filter {
+		return &listenerv3.Filter{
+			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(config)},
+		}
+	}
+}
+
+// emptyTypedStruct returns an extension configuration that has only a type
+// name.
+func emptyTypedStruct(name string) proto.Message {
+	return &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name}
+}
+
+func matchAllPolicies() map[string]*rbacv3.Policy {
+	return map[string]*rbacv3.Policy{"p": {
+		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
+	}}
+}
+
+func denyFilter(permission *rbacv3.Permission) proto.Message {
+	p := matchAllPolicies()
+	p["p"].Permissions[0] = permission
+	return &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: p}}
+}
+
+func headerEqualsPermission(name, value string) *rbacv3.Permission {
+	return headerPermission(name, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: value}})
+}
+
+func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
+		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
+}
+
+// xWhoHeaderFilter returns a filter configuration that sets the x-who request
+// header to the given value.
+func setXWhoHeaderFilter(who string) proto.Message {
+	return &mutationv3.HeaderMutation{
+		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
+			Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
+				Header:       &corev3.HeaderValue{Key: "x-who", Value: who},
+				AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}}}},
+	}
+}
+
+// countingFilter returns the configuration of a Go filter that counts its calls
+// under the given name.
+func countingFilter(name string) proto.Message {
+	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
+		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
+		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
+			Specifier: &corev3.AsyncDataSource_Remote{
+				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+					Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
+					HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+				}},
+			},
+		}}},
+	}}
+}
+
+// perFilterConfig returns a typed_per_filter_config map with config for the
+// named filter.
+func perFilterConfig(name string, config proto.Message) map[string]*anypb.Any {
+	return map[string]*anypb.Any{name: mustPackAny(config)}
+}

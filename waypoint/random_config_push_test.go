@@ -1,0 +1,446 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// Each seed sends pushesPerSeed pushes to servicesPerSeed services. Their
+// product is the number of pairs of an old and a new configuration that the
+// seed tests.
+const (
+	pushesPerSeed   = 5
+	servicesPerSeed = 20
+)
+
+// TestPushMatchesFreshProxy pushes a sequence of random configurations to
+// services whose clients keep their connections open. After each push, every
+// response must equal the response of a fresh waypoint that starts with the new
+// configuration. No request can therefore succeed that the fresh waypoint would
+// deny. If a push changes only ignored features, the responses must also equal
+// those before the push.
+//
+// A configuration with a route that Envoy would reject is compared with a fresh
+// waypoint that lacks the route. The service must return the same response or
+// fail closed with status 500.
+//
+// TCP sessions, WebSockets, streams and POST requests are in flight during each
+// push. Each filter must see them once, and they must continue or be reset as
+// [pushSimulation.expectedOutcome] specifies. Odd seeds have a very short drain
+// time. Even seeds have a drain time that outlasts the test, so traffic that
+// both configurations allow must not fail.
+//
+// Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
+// start at a seed other than 0. To rerun a failed seed, use -run
+// TestPushMatchesFreshProxy/seed=7.
+func TestPushMatchesFreshProxy(t *testing.T) {
+	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
+	testutil.NoError(t, err)
+	from, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS_FROM"), "0"))
+	testutil.NoError(t, err)
+	total := map[string]int{}
+	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			x := &pushSimulation{
+				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), testedCaseCounts: total,
+				hasShortDrainTime: seed%2 == 1,
+			}
+			x.run()
+		})
+	}
+	t.Log("pairs and answers:", total)
+	kinds := []string{"served", "refused", "harmless", "mistake"}
+	for kind := range sessionOpeners {
+		kinds = append(kinds, kind+" "+string(sessionContinues), kind+" "+string(sessionIsReset))
+	}
+	for _, kind := range kinds {
+		// Skip this check if only one seed was run.
+		if total[kind] == 0 && total["pairs"] >= 200 {
+			t.Errorf("no pair was of the kind %q", kind)
+		}
+	}
+}
+
+// A pushSimulation holds the state of one waypoint that receives a sequence of
+// random configurations.
+type pushSimulation struct {
+	t                 *testing.T
+	rng               *rand.Rand
+	testedCaseCounts  map[string]int
+	services          []*simulatedService
+	hasShortDrainTime bool
+	filterCalls       *filterCallCounts
+	// connectConfig is the current configuration of the connect_terminate
+	// listener, which all tunnels pass through. prevConnectConfig is its
+	// configuration before the last push.
+	connectConfig, prevConnectConfig configFeatureList
+}
+
+// A simulatedService is a service with an HTTP port and a TCP port, together
+// with its clients.
+type simulatedService struct {
+	features, prevFeatures configFeatureList
+	httpClients            map[string]*http.Client // by protocol; connections are reused
+	lastResponses          map[string]string       // by probe request
+	sessions               map[string]*echoSession // by kind; nil if not admitted
+}
+
+func (x *pushSimulation) run() {
+	m := x.newEchoMesh()
+	if m.drainTime = time.Hour; x.hasShortDrainTime {
+		m.drainTime = time.Nanosecond
+	}
+	for range servicesPerSeed {
+		x.services = append(x.services, &simulatedService{features: x.randomFeatures()})
+	}
+	x.pushConfig(m, false)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+	h1, h2, long := m.newHBONEClient("sleep"), m.newHBONEClient("sleep"), map[string]*hboneClient{}
+	for kind := range sessionOpeners {
+		long[kind] = m.newHBONEClient("sleep")
+	}
+	for i, s := range x.services {
+		s.httpClients = map[string]*http.Client{
+			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
+		}
+		s.lastResponses = s.sendProbes(x.t)
+		s.sessions = map[string]*echoSession{}
+		for kind := range sessionOpeners {
+			s.openSession(kind, long[kind], i)
+		}
+	}
+	for push := range pushesPerSeed {
+		for _, s := range x.services {
+			s.prevFeatures, s.features = s.features, x.mutateFeatures(s.features)
+		}
+		x.prevConnectConfig = x.connectConfig
+		if x.rng.IntN(3) == 0 {
+			x.connectConfig = x.randomConnectFeatures()
+		}
+		x.pushConfig(m, false)
+		m.server.Recheck()
+		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.compareWithFreshProxy(t, long) })
+		if x.t.Failed() {
+			return
+		}
+	}
+}
+
+// compareWithFreshProxy starts a second waypoint with the new configuration. It
+// verifies that the clients that connected before the push get the same results
+// as new clients of that waypoint.
+func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hboneClient) {
+	fresh := (&pushSimulation{t: t}).newEchoMesh()
+	x.pushConfig(fresh, true)
+	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+	c := fresh.newHBONEClient("sleep")
+	for i, s := range x.services {
+		fresh := &simulatedService{
+			httpClients: map[string]*http.Client{
+				"HTTP/1.1": c.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": c.http2Client(serviceVIP(i) + ":5000"),
+			},
+		}
+		want, got := fresh.sendProbes(t), s.sendProbes(t)
+		mistake, same := s.features.hasSupportKind(featureInvalid),
+			s.features.responseBehaviorKey() == s.prevFeatures.responseBehaviorKey() &&
+				!s.prevFeatures.hasSupportKind(featureInvalid) &&
+				x.connectConfig.responseBehaviorKey() == x.prevConnectConfig.responseBehaviorKey()
+		for q, w := range want {
+			switch g := got[q]; {
+			case mistake && !same && strings.HasPrefix(g, "500 "):
+			case g != w:
+				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
+					w, s.prevFeatures, s.features, x.connectConfig)
+			case same && g != s.lastResponses[q]:
+				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
+					s.lastResponses[q], s.prevFeatures, s.features, x.connectConfig)
+			}
+			x.testedCaseCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
+		}
+		s.lastResponses = got
+		x.testedCaseCounts["pairs"]++
+		x.testedCaseCounts["mistake"] += map[bool]int{true: 1}[mistake]
+		x.testedCaseCounts["harmless"] += map[bool]int{true: 1}[same]
+
+		x.checkSessions(t, i, c, long)
+	}
+}
+
+// pushConfig sends the current configuration to m. If the waypoint is running,
+// pushConfig waits until the configuration is active.
+func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
+	x.t.Helper()
+	put := func(name string, l *listenerv3.Listener) {
+		if m.server == nil {
+			m.ads.setResource(name, l)
+			return
+		}
+		version := m.server.CompiledConfig().Version
+		m.ads.setResource(name, l)
+		m.waitForNewConfig(x.t, version)
+	}
+	if m.server == nil || x.connectConfig.String() != x.prevConnectConfig.String() {
+		l := m.sampleListener("connect_terminate")
+		l.FilterChains[0] = x.connectConfig.buildHTTPChain(x.t, l.FilterChains[0], false)
+		put("connect_terminate", l)
+	}
+	put("main_internal", x.buildMainListener(m, skipInvalid))
+}
+
+// probeRequests are the requests sent after each push. Each is treated
+// specially by some features.
+var probeRequests = []struct{ method, path, who string }{
+	{"GET", "/", ""}, {"POST", "/", ""}, {"GET", "/a", ""}, {"GET", "/b/x", ""}, {"GET", "/odd", ""},
+	{"GET", "//a", ""}, {"GET", "/", "one"},
+}
+
+// sendProbes sends each of probeRequests with each protocol. It returns the
+// results by request. A result holds the status and the body, which shows the
+// request as the application received it.
+func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
+	t.Helper()
+	out := map[string]string{}
+	for protocol, c := range s.httpClients {
+		for _, q := range probeRequests {
+			name := fmt.Sprintf("%s %s %s who=%q", protocol, q.method, q.path, q.who)
+			req, err := http.NewRequest(q.method, "http://service:5000"+q.path, nil)
+			testutil.NoError(t, err)
+			if q.who != "" {
+				req.Header.Set("X-Who", q.who)
+			}
+			resp, err := c.Do(req)
+			if err != nil {
+				out[name] = "no answer"
+				continue
+			}
+			body, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+			out[name] = fmt.Sprintf("%d %s %v", resp.StatusCode, body, err)
+		}
+	}
+	return out
+}
+
+// sampleListener returns an unmodified copy of the named listener from the
+// sample configuration.
+func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
+	m.t.Helper()
+	samples := newFakeADS(m.t)
+	samples.loadFile("config/testdata/lds.json")
+	var l listenerv3.Listener
+	testutil.NoError(m.t, samples.resources[xdsclient.TypeListener][name].UnmarshalTo(&l))
+	return &l
+}
+
+// newEchoMesh returns a test mesh with the sample clusters, whose endpoints
+// echo requests and data.
+func (x *pushSimulation) newEchoMesh() *testMesh {
+	m := newSampleMesh(x.t)
+	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
+	x.filterCalls = m.countFilterCalls()
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("Upgrade") != "":
+			c, rw, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				return
+			}
+			_, _ = io.WriteString(c,
+				// An error shows at the client.
+				"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			_, _ = io.Copy(c, rw)
+			_ = c.Close()
+		case r.Header.Get("X-Await") != "":
+			body, _ := io.ReadAll(r.Body)
+			_, _ = w.Write(body)
+		case r.Header.Get("X-Echo") != "":
+			out := http.NewResponseController(w)
+			_ = out.EnableFullDuplex() // HTTP/2 is always full duplex
+			_ = out.Flush()
+			for lines := bufio.NewReader(r.Body); ; {
+				line, err := lines.ReadString('\n')
+				if err != nil {
+					return
+				}
+				_, _ = io.WriteString(w, line)
+				_ = out.Flush()
+			}
+		default:
+			fmt.Fprintf(w, "%s %s who=%q", r.Method, r.URL, r.Header.Values("X-Who"))
+		}
+	})))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHBONEPod(podV2IP, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
+	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV2IP+":9000")
+	return m
+}
+
+func serviceVIP(service int) string { return fmt.Sprint("10.97.0.", service+1) }
+
+// buildMainListener returns the main_internal listener with filter chains for
+// all services. If skipInvalid is true, it omits the features that Envoy would
+// reject.
+func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *listenerv3.Listener {
+	l := m.sampleListener("main_internal")
+	var web, tcp *listenerv3.FilterChain
+	for _, c := range l.GetFilterChains() {
+		switch {
+		case c.GetName() == httpChainName:
+			web = c
+		case strings.HasPrefix(c.GetName(), "inbound-vip|9000|"):
+			tcp = c
+		}
+	}
+	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
+	var ranges matcherv3.IPMatcher
+	testutil.NoError(x.t, packed.UnmarshalTo(&ranges))
+	sample := ranges.RangeMatchers[0]
+	for i, s := range x.services {
+		r := proto.CloneOf(sample)
+		r.Ranges[0].AddressPrefix = serviceVIP(i)
+		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
+		for port, c := range map[string]*listenerv3.FilterChain{
+			"5000": s.features.buildHTTPChain(x.t, web, skipInvalid), "9000": s.features.buildTCPChain(x.t, tcp),
+		} {
+			c.Name = fmt.Sprint("pair|", port, "|", i)
+			name, err := anypb.New(wrapperspb.String(c.Name))
+			testutil.NoError(x.t, err)
+			ports.Map[port].GetAction().TypedConfig = name
+			l.FilterChains = append(l.FilterChains, c)
+		}
+		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
+	}
+	testutil.NoError(x.t, packed.MarshalFrom(&ranges))
+	return l
+}
+
+// mutateFeatures returns a random configuration to push after the configuration
+// s. The result often differs only slightly from s.
+func (x *pushSimulation) mutateFeatures(s configFeatureList) configFeatureList {
+	s = slices.Clone(s)
+	at := x.rng.IntN(len(s) + 1)
+	switch x.rng.IntN(8) {
+	case 0, 1:
+		return x.randomFeatures()
+	case 2:
+		return slices.Insert(s, at, x.randomFeature(featureIgnored))
+	case 3:
+		return slices.Insert(s, at, x.randomFeature(featureInvalid))
+	case 4:
+		x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
+		return s
+	case 5:
+		if at < len(s) {
+			return slices.Delete(s, at, at+1)
+		}
+		return s
+	case 6:
+		return slices.Insert(s, at, x.randomFeature(featureUnsupported))
+	default:
+		return slices.Insert(s, at, x.randomFeature(featureSupported))
+	}
+}
+
+func (x *pushSimulation) randomFeatures() (s configFeatureList) {
+	for range x.rng.IntN(5) {
+		s = append(s, x.randomFeature(featureSupported))
+	}
+	if x.rng.IntN(4) == 0 {
+		s = append(s, x.randomFeature(featureSupportKind(x.rng.IntN(int(featureInvalid)+1))))
+	}
+	x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
+	return s
+}
+
+// randomConnectFeatures returns a random configuration for the
+// connect_terminate listener.
+func (x *pushSimulation) randomConnectFeatures() (s configFeatureList) {
+	for i := range connectListenerFeatures {
+		if p := &connectListenerFeatures[i]; p.kind != featureUnsupported && x.rng.IntN(3) == 0 || x.rng.IntN(20) == 0 {
+			s = append(s, p)
+		}
+	}
+	return s
+}
+
+func (x *pushSimulation) randomFeature(kind featureSupportKind) *configFeature {
+	var all []*configFeature
+	for i := range serviceFeatures {
+		if serviceFeatures[i].kind == kind {
+			all = append(all, &serviceFeatures[i])
+		}
+	}
+	return all[x.rng.IntN(len(all))]
+}
+
+// buildHTTPChain returns a copy of the HTTP filter chain template with the
+// features of s added.
+func (s configFeatureList) buildHTTPChain(
+	t *testing.T, template *listenerv3.FilterChain, skipInvalid bool,
+) *listenerv3.FilterChain {
+	t.Helper()
+	c := proto.CloneOf(template)
+	var h hcmv3.HttpConnectionManager
+	last := c.Filters[len(c.Filters)-1]
+	testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&h))
+	h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
+		return f.GetName() == "envoy.filters.http.rbac"
+	})
+	if first := firstVirtualHostRoutes(&h)[0]; first.GetMatch().GetConnectMatcher() == nil {
+		first.Match = prefixMatch("/")
+	}
+	for _, p := range s {
+		if p.editHCM != nil && (!skipInvalid || p.kind != featureInvalid) {
+			p.editHCM(&h)
+		}
+	}
+	a, err := anypb.New(&h)
+	testutil.NoError(t, err)
+	last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
+	return s.prependNetworkFilters(c)
+}
+
+// buildTCPChain returns a copy of the TCP filter chain template with the
+// network filters of s added.
+func (s configFeatureList) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
+	t.Helper()
+	c := proto.CloneOf(template)
+	c.Filters = slices.DeleteFunc(c.Filters, func(f *listenerv3.Filter) bool {
+		return f.GetName() == "envoy.filters.network.rbac"
+	})
+	return s.prependNetworkFilters(c)
+}
+
+// prependNetworkFilters inserts the network filters of s at the start of c, and
+// returns c.
+func (s configFeatureList) prependNetworkFilters(c *listenerv3.FilterChain) *listenerv3.FilterChain {
+	for _, p := range s {
+		if p.newNetworkFilter != nil {
+			c.Filters = append([]*listenerv3.Filter{p.newNetworkFilter()}, c.Filters...)
+		}
+	}
+	return c
+}

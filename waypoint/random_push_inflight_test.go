@@ -1,0 +1,176 @@
+package waypoint_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+
+	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+)
+
+// filterCallCounts records how often the counting filters and the authorization
+// service have seen each request, by the request's X-Id header.
+type filterCallCounts struct {
+	mu          sync.Mutex
+	byRequestID map[string]map[string]int
+}
+
+func (c *filterCallCounts) add(id, part string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byRequestID[id] == nil {
+		c.byRequestID[id] = map[string]int{}
+	}
+	c.byRequestID[id][part]++
+}
+
+// countFilterCalls installs the counting middleware and the authorization
+// service that the guard features use. It returns their call counts.
+func (m *testMesh) countFilterCalls() *filterCallCounts {
+	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
+	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
+		c.add(r.GetHeaders()["x-id"], "ext_authz")
+	})
+	m.extensions = append(m.extensions,
+		extend.Middleware("count", func(config struct{ Part string }) func(http.Handler) http.Handler {
+			return func(next http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					c.add(r.Header.Get("X-Id"), config.Part)
+					next.ServeHTTP(w, r)
+				})
+			}
+		}))
+	return c
+}
+
+// checkGuardCalls returns an error unless each guard filter (a filter that can
+// reject requests) of the configuration that admitted the session s has seen it
+// exactly once. No other guard filter may have seen the session.
+func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
+	want := map[string]int{}
+	for _, p := range s.configAtOpen {
+		if p.effect == effectAccessControl && s.requestID != "" {
+			want[p.name]++
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if got := c.byRequestID[s.requestID]; s.requestID != "" && !maps.Equal(got, want) {
+		return fmt.Errorf("the filters saw it %v times, want %v", got, want)
+	}
+	return nil
+}
+
+// A sessionOutcome is the required effect of a push on a session that is open
+// during the push.
+type sessionOutcome string
+
+const (
+	sessionContinues sessionOutcome = "continues"
+	sessionIsReset   sessionOutcome = "is reset"
+	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
+)
+
+// expectedOutcome returns the required effect of the last configuration push on
+// the open session of the given kind to the Service s. freshResult is the
+// result of the same request on a waypoint that started with the new
+// configuration.
+func (x *pushSimulation) expectedOutcome(
+	kind string, s *simulatedService, freshResult sessionAdmissionResult,
+) sessionOutcome {
+	isHTTP := kind != "TCP"
+	before, now := s.prevFeatures.namesWithEffect(effectAccessControl, effectRewrite),
+		s.features.namesWithEffect(effectAccessControl, effectRewrite)
+	sameStages := !isHTTP || slices.Equal(before, now)
+	newGuard := isHTTP && slices.ContainsFunc(s.features.namesWithEffect(effectAccessControl), func(name string) bool {
+		return !slices.Contains(before, name)
+	})
+	failsClosed := x.connectConfig.hasSupportKind(featureUnsupported) ||
+		slices.ContainsFunc(s.features, func(p *configFeature) bool {
+			return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
+		})
+	switch {
+	case freshResult == sessionAdmitted && !x.hasShortDrainTime:
+		return sessionContinues
+	case isHTTP && s.features.hasSupportKind(featureInvalid):
+		// The chain either fails closed or keeps its last valid routes.
+		return sessionMayDrain
+	case x.hasShortDrainTime && (failsClosed || newGuard || freshResult == sessionDenied):
+		return sessionIsReset
+	case failsClosed:
+		return sessionContinues
+	case freshResult == sessionDenied && kind == sessionKindAwaitingResponse:
+		// The upstream already has the request, so it completes within the
+		// drain time.
+		return sessionContinues
+	case !sameStages:
+		return sessionMayDrain
+	case freshResult == sessionDenied:
+		return sessionIsReset
+	}
+	// The request is allowed, or only the routes have changed.
+	return sessionContinues
+}
+
+// checkSessions verifies the outcome of the Service's sessions that were open
+// during the push, and then opens the missing sessions. c is a client of a
+// freshly started waypoint. existingClients holds the clients of the waypoint
+// that received the push, by session kind.
+func (x *pushSimulation) checkSessions(
+	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
+) {
+	s := x.services[service]
+	for kind, open := range sessionOpeners {
+		reference, freshResult := open(c, service)
+		reference.closeIfOpen()
+		if old := s.sessions[kind]; old != nil {
+			want := x.expectedOutcome(kind, s, freshResult)
+			x.testedCaseCounts[kind+" "+string(want)]++
+			var err error
+			switch want {
+			case sessionContinues:
+				err = old.echo()
+			case sessionIsReset:
+				err = old.waitForReset()
+			case sessionMayDrain:
+			}
+			if err = errors.Join(err, x.filterCalls.checkGuardCalls(old)); err != nil {
+				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
+					service, kind, want, err, s.prevFeatures, s.features, x.connectConfig)
+			}
+			// Keep a session for the next push only if this one has not
+			// affected it.
+			unaffected := want == sessionContinues && freshResult == sessionAdmitted &&
+				kind != sessionKindAwaitingResponse &&
+				slices.Equal(s.prevFeatures.namesWithEffect(effectAccessControl, effectRewrite),
+					s.features.namesWithEffect(effectAccessControl, effectRewrite))
+			if unaffected {
+				continue
+			}
+			old.closeIfOpen()
+		}
+		got := s.openSession(kind, existingClients[kind], service)
+		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
+			(!s.features.hasSupportKind(featureInvalid) || got == sessionAdmitted) {
+			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got,
+				freshResult, s.features)
+		}
+	}
+}
+
+// openSession opens the Service's session of the given kind, stores it in
+// s.sessions and returns the admission result.
+func (s *simulatedService) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
+	opened, result := sessionOpeners[kind](c, service)
+	if s.sessions[kind] = opened; opened != nil {
+		opened.configAtOpen = s.features
+	}
+	return result
+}

@@ -1,0 +1,136 @@
+package recheck
+
+import (
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// RequestSnapshots holds the attributes of a request before its first filter
+// and after each stage of its [FilterPlan]. A later push can insert a policy at
+// any of these positions. The zero value is empty. It is not safe for
+// concurrent use.
+type RequestSnapshots struct{ list []requestSnapshot }
+
+type requestSnapshot struct {
+	head     *message.Head
+	metadata filter.Metadata
+	state    filter.State
+}
+
+// Save appends the current attributes of x. It reuses the memory of snapshots
+// that [RequestSnapshots.Reset] has cleared.
+func (s *RequestSnapshots) Save(x *filter.Exchange) {
+	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
+	last := &s.list[len(s.list)-1]
+	if last.head == nil {
+		last.head = new(message.Head)
+	}
+	last.head.CopyFrom(x.Request)
+	last.metadata.CopyFrom(&x.Metadata)
+	last.state.CopyFrom(&x.State)
+}
+
+// Reset clears all snapshots and keeps their memory.
+func (s *RequestSnapshots) Reset() {
+	for i := range s.list {
+		s.list[i].head.Reset()
+		s.list[i].metadata.Reset()
+		s.list[i].state.Reset()
+	}
+	s.list = s.list[:0]
+}
+
+// Clone returns a compact copy for a tunnel, which outlives the pooled memory
+// of its CONNECT request. Save and Reset must not be called on the copy.
+func (s *RequestSnapshots) Clone() RequestSnapshots {
+	list := make([]requestSnapshot, len(s.list))
+	for i := range list {
+		from, to := &s.list[i], &list[i]
+		if i > 0 && sameHead(from.head, s.list[i-1].head) {
+			to.head = list[i-1].head
+		} else {
+			to.head = new(*from.head)
+			to.head.Fields = from.head.Fields.Clone()
+		}
+		to.metadata.CopyFrom(&from.metadata)
+		to.state.CopyFrom(&from.state)
+	}
+	return RequestSnapshots{list}
+}
+
+// A SnapshotCache lets the tunnels of one connection share their snapshots,
+// which are usually equal and would otherwise be a fifth of an idle tunnel's
+// memory. It keeps the latest snapshots of a few connections. The zero value is
+// ready for concurrent use.
+type SnapshotCache struct {
+	latest [64]atomic.Pointer[RequestSnapshots]
+}
+
+// Clone is like [RequestSnapshots.Clone], but may return an earlier copy that
+// is equal.
+func (c *SnapshotCache) Clone(connectionID uint64, s *RequestSnapshots) *RequestSnapshots {
+	slot := &c.latest[connectionID%uint64(len(c.latest))]
+	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
+		return old
+	}
+	clone := new(s.Clone())
+	slot.Store(clone)
+	return clone
+}
+
+// sameSnapshot reports whether a and b are equal. It treats snapshots with
+// metadata as different, because a CONNECT request rarely has any.
+func sameSnapshot(a, b requestSnapshot) bool {
+	return sameHead(a.head, b.head) && a.state.Equal(&b.state) && a.metadata.IsEmpty() && b.metadata.IsEmpty()
+}
+
+// IsUpgrade reports whether the client requested a protocol switch, as a
+// WebSocket client does. There must be at least one snapshot.
+func (s *RequestSnapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
+
+func sameRequestTarget(a, b *message.Head) bool {
+	return a.Method == b.Method && a.Scheme == b.Scheme && a.Authority == b.Authority && a.Path == b.Path
+}
+
+func sameHead(a, b *message.Head) bool {
+	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
+}
+
+// FixedAttributes holds the attributes of a request that no filter changes.
+type FixedAttributes struct {
+	Conn *filter.Conn
+	// Remote and DirectRemote are the DownstreamRemote and
+	// DownstreamDirectRemote fields of the request's [telemetry.Record].
+	Remote, DirectRemote netip.AddrPort
+	// Claimed and IgnorePathParameters are the fields of [filter.Exchange].
+	UntrustedClientAddr  netip.Addr
+	IgnorePathParameters bool
+}
+
+// Request decides what happens to an in-flight request after a configuration
+// push. It compares the plan of the HTTP filters that admitted the request with
+// the current plan. The snapshots must have been saved while the request passed
+// those filters.
+func CheckRequest(old, current *FilterPlan, s *RequestSnapshots, fixed FixedAttributes) Result {
+	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
+		if stale && !sameRequestTarget(s.list[0].head, s.list[len(s.list)-1].head) {
+			// An old filter rewrote the target, and the new filters might do so
+			// too.
+			return nil, false
+		}
+		at := &s.list[stages]
+		return p.Reevaluate(&filter.Exchange{
+			Conn: fixed.Conn, Request: at.head, Metadata: at.metadata, State: at.state,
+			UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
+			Record: &telemetry.Record{
+				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+			},
+		}, stale)
+	})
+}

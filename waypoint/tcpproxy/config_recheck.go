@@ -1,0 +1,67 @@
+package tcpproxy
+
+import (
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// A ChainResolver finds the filter chain of a session.
+type ChainResolver interface {
+	// Current returns the session's chain in the active configuration, or nil
+	// if there is none, and the recheck result for the session's tunnel. It
+	// does not block.
+	Current() (*compiled.Chain, recheck.Result)
+}
+
+// Recheck applies the active configuration to the session. A session that a
+// policy now denies is reset immediately. If the filter chain was removed, or a
+// non-RBAC filter that can reject sessions has changed, the session is reset
+// after the drain time. Recheck runs no filter, and is safe for concurrent use.
+func (s *Session) Recheck() {
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
+	s.mu.Lock()
+	over, way := s.closed, s.dialGeneration
+	s.mu.Unlock()
+	// Serve rechecks the session after admitting it.
+	if over || s.admittedChain == nil {
+		return
+	}
+	chain, tunnel := s.chainResolver.Current()
+	result, reason := s.compareChainLocked(chain)
+	switch result = result.MoreSevere(tunnel); {
+	case result.Action == recheck.Deny:
+		s.abort(result.Denial)
+	case !way.AllowsLongLivedStreams():
+		s.abort(&reasonUpstreamTLSChanged)
+	case result.Action == recheck.Drain:
+		s.drainTimer.Start(s.env.DrainTime, func() { s.abort(reason) })
+	default:
+		s.drainTimer.Stop()
+	}
+}
+
+// compareChainLocked compares the given filter chain with the chain that
+// admitted the session. The returned reason is logged if the session is still
+// open after the drain time.
+func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
+	if d := validateTCPChain(chain); d != nil {
+		return recheck.Result{Action: recheck.Drain}, d
+	}
+	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
+		return recheck.Result{Action: recheck.Deny, Denial: &reasonUnreadableHello}, nil
+	}
+	if chain != s.checkedChain {
+		s.checkedChain, s.recheckResult = chain,
+			recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
+	}
+	return s.recheckResult, &reasonDrainTimeExpired
+}
+
+// stopDrain stops the drain timer of a session that has ended.
+func (s *Session) stopDrain() {
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
+	s.drainTimer.Stop()
+}

@@ -1,0 +1,508 @@
+// Package tcpproxy proxies one TCP session inside a tunnel. It runs the network
+// filters, picks a cluster by weight, connects to an endpoint, and copies bytes
+// in both directions until both sides have closed.
+//
+// The filters run before the upstream is dialed, so a denied client never
+// receives data from a server-first backend. Envoy runs network RBAC only on
+// the client's first byte. After a push, [Session.Recheck] evaluates RBAC again
+// and resets a session that is no longer allowed, whereas Envoy keeps it open.
+//
+// A half-close is propagated in both directions. A session ends when both
+// directions are closed, when one of them fails, after idle_timeout without
+// activity, or at max_downstream_connection_duration.
+//
+// A direction that supports blocks holds a buffer only while it is transferring
+// data.
+package tcpproxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+// Env holds the dependencies and state that all sessions share.
+type Env struct {
+	Clusters *cluster.Manager
+	// LookupPeer returns the workload of ep, or nil if it is unknown. peerInfo
+	// is the metadata that the endpoint's proxy sent in its CONNECT response,
+	// and may be nil.
+	LookupPeer func(ep *compiled.Endpoint, peerInfo *hbone.PeerInfo) *telemetry.Peer
+	Stats      Stats
+	// MemoryGate decides whether there is enough memory for another session. If
+	// it is nil, all sessions are admitted.
+	MemoryAdmission *memory.WorkKind
+	// RouteMetrics counts sessions while the counts are being watched. It may
+	// be nil.
+	RouteMetrics *metrics.Routes
+	// History records the traffic of each Service. It may be nil.
+	History *history.Recorder
+	// FailureLog receives the sessions that fail. It may be nil.
+	FailureLog *diagnosis.Log
+	// Tap streams finished sessions to live watchers. It may be nil.
+	Tap *tap.Tap
+	// DrainTime is how long a session may continue after a push has changed one
+	// of its guards. If it is zero, Istio's default of 45 seconds applies.
+	DrainTime time.Duration
+}
+
+// Stats holds session counters. Active is a gauge.
+type Stats struct {
+	Sessions atomic.Uint64
+	Active   atomic.Int64
+	Denied   atomic.Uint64
+	Failed   atomic.Uint64
+}
+
+// A Session is one proxied TCP connection.
+type Session struct {
+	env           *Env
+	downstream    message.Conn
+	connInfo      *filter.Conn
+	chainResolver ChainResolver
+
+	rec telemetry.Record
+
+	metadata   logMetadata
+	connectErr error         // why no upstream was reached
+	failedHost *cluster.Host // the host that could not be reached
+
+	// recheckMu guards info and the fields in this group. It is taken before
+	// mu.
+	recheckMu sync.Mutex
+	// admittedChain is the chain whose filters allowed the session. It is nil
+	// until they have.
+	admittedChain *compiled.Chain
+	checkedChain  *compiled.Chain // the chain that result applies to
+	recheckResult recheck.Result
+	drainTimer    recheck.DrainTimer
+
+	helloTimeout             time.Duration          // 0 if the ClientHello is not inspected
+	serverName               atomic.Pointer[string] // from the inspected ClientHello
+	bytesReceived, bytesSent atomic.Uint64
+	lastActivity             atomic.Int64 // in Unix nanoseconds
+
+	mu             sync.Mutex
+	upstream       message.Conn
+	dialGeneration cluster.DialGeneration // at the time upstream was dialed
+	endReason      *filter.Denial         // nil unless the proxy ended the session
+	closed         bool
+}
+
+// NewSession returns a session for the given downstream tunnel. Call
+// [Session.Serve] to run it.
+func (env *Env) NewSession(down message.Conn, info *filter.Conn, chains ChainResolver) *Session {
+	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
+}
+
+// Serve runs the session until it ends. o holds the bytes that have already
+// been read from the client, and is nil if there are none.
+func (s *Session) Serve(o *sniff.Inspector) {
+	defer s.stopDrain()
+	chain, tunnel := s.chainResolver.Current()
+	if chain == nil { // removed since the tunnel was dispatched
+		chain = &compiled.Chain{}
+	}
+	env := s.env
+	env.Stats.Sessions.Add(1)
+	active := env.Stats.Active.Add(1)
+	defer env.Stats.Active.Add(-1)
+	r := &s.rec
+	*r = telemetry.Record{Start: time.Now(), FilterChain: chain.Name}
+	s.connInfo.FillRecord(r)
+	s.connInfo.RecordTunnelStart(r)
+
+	d := tunnel.Denial
+	if d == nil {
+		d = s.runFilters(chain)
+	}
+	if d == nil && !env.MemoryAdmission.Admit(active, s.connInfo.Remote) {
+		d = &reasonOverloaded
+	}
+	if d == nil {
+		d = s.runExternalChecks(chain)
+	}
+	s.recheckMu.Lock()
+	r.Authz = s.connInfo.Authz
+	s.recheckMu.Unlock()
+	if d != nil {
+		env.Stats.Denied.Add(1)
+		if chain.TCP != nil {
+			s.selectCluster(chain.TCP)
+		}
+		s.recordDeniedServerName(o, chain)
+		d.WaitDelay(s.downstream)
+		s.abort(d)
+		s.emitFinalRecord(chain)
+		return
+	}
+	r.Source = s.connInfo.Peer // a filter may have set it
+	r.PeerPrincipal, _ = s.connInfo.State.Get(filter.PeerPrincipalKey)
+	r.LocalPrincipal, _ = s.connInfo.State.Get(filter.LocalPrincipalKey)
+	// A push may have arrived during the admission.
+	if s.Recheck(); !s.isClosed() {
+		s.run(chain, o)
+	}
+	s.emitFinalRecord(chain)
+}
+
+// validateTCPChain returns the reason why chain cannot serve a TCP session, or
+// nil if it can.
+func validateTCPChain(chain *compiled.Chain) *filter.Denial {
+	switch {
+	case chain == nil:
+		return &reasonNoFilterChain
+	case chain.ConfigErr != nil:
+		d := reasonUnsupportedConfig
+		d.Reason = chain.ConfigErr.Error()
+		return &d
+	case chain.TCP == nil:
+		return &reasonProtocolChanged
+	}
+	return nil
+}
+
+// runFilters runs the chain's network filters. It returns the first denial, or
+// nil if all of them allow the session.
+func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
+	if d := validateTCPChain(chain); d != nil {
+		return d
+	}
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
+	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
+		return &reasonUnreadableHello
+	}
+	s.connInfo.Authz, s.connInfo.NeededLogDetails, s.connInfo.PendingChecks = telemetry.Authz{},
+		chain.TCP.LogDetails, nil
+	s.connInfo.Metadata.Reset()
+	for _, f := range chain.NetworkFilters {
+		if d := f.Connect(s.connInfo); d != nil {
+			return d
+		}
+	}
+	// A late server name selected a CUSTOM policy.
+	if s.connInfo.Admitted && len(s.connInfo.PendingChecks) > 0 {
+		s.connInfo.PendingChecks = nil
+		return &reasonPolicyChanged
+	}
+	return nil
+}
+
+// runDeferredChecks calls the external services that the network filters of
+// chain require. If they all allow the session, it records the admission and
+// returns nil. Otherwise it returns the denial.
+func (s *Session) runExternalChecks(chain *compiled.Chain) *filter.Denial {
+	checks := s.connInfo.PendingChecks
+	if len(checks) > 0 {
+		if d := filter.RunChecks(s.downstream, checks); d != nil {
+			return d
+		}
+	}
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
+	for _, q := range checks {
+		s.connInfo.PassedChecks = append(s.connInfo.PassedChecks, q.Key)
+	}
+	s.connInfo.PendingChecks, s.connInfo.Admitted, s.admittedChain = nil, true, chain
+	return nil
+}
+
+func (s *Session) isClosed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.closed
+}
+
+// abort resets both sides of the session and records reason. Only the first
+// call has an effect. reason is nil if one side has already disconnected.
+func (s *Session) abort(reason *filter.Denial) {
+	s.mu.Lock()
+	if s.closed {
+		s.mu.Unlock()
+		return
+	}
+	s.closed, s.endReason = true, reason
+	up := s.upstream
+	s.mu.Unlock()
+	s.downstream.Reset(message.ConnectError)
+	if up != nil {
+		up.Reset(message.ConnectError)
+	}
+}
+
+func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
+	tcp := chain.TCP
+	r := &s.rec
+	c := s.selectCluster(tcp)
+	if c == nil {
+		s.failConnect(&reasonNoCluster, nil)
+		return
+	}
+	if err := c.Config().ConfigErr; err != nil {
+		s.failConnect(&reasonUnsupportedConfig, err)
+		return
+	}
+	up, generation, host, err := s.connect(tcp, c)
+	if err != nil {
+		switch name, named := errors.AsType[*cluster.DNSNameError](err); {
+		case errors.Is(err, cluster.ErrNoHealthyHost):
+			s.failConnect(&reasonNoHealthyUpstream, nil)
+		case named:
+			r.UpstreamTransportFailureReason = name.Error()
+			s.failConnect(&reasonDNSFailure, name)
+		case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
+			s.failConnect(&reasonPoolOverflow, nil)
+		default:
+			r.UpstreamTransportFailureReason = cluster.TransportFailureReason(err)
+			s.failedHost = host
+			s.failConnect(&reasonConnectFailure, err)
+		}
+		return
+	}
+	defer host.EndSession()
+	s.mu.Lock()
+	s.upstream, s.dialGeneration = up, generation
+	closed := s.closed
+	s.mu.Unlock()
+	// The session ended, or TLS was tightened, while the connection was being
+	// dialed.
+	if closed || !generation.AllowsLongLivedStreams() {
+		up.Reset(message.Cancel)
+		s.abort(&reasonUpstreamTLSChanged) // no effect if it has already ended
+		return
+	}
+	list := findReporters(chain)
+	s.notifyReporters(list, filter.SessionOpened)
+	s.copyBidirectional(tcp, up, o, list)
+}
+
+// selectCluster picks the session's cluster and stores it in the telemetry
+// record. It returns nil if the cluster does not exist. It is also called for a
+// denied session, so that logs and metrics name the intended service.
+func (s *Session) selectCluster(tcp *compiled.TCPProxy) *cluster.Cluster {
+	r := &s.rec
+	r.UpstreamCluster = pickWeightedCluster(tcp)
+	c := s.env.Clusters.Get(r.UpstreamCluster)
+	if c == nil {
+		return nil
+	}
+	cfg := c.Config()
+	r.UpstreamClusterAlt = cfg.AltStatName
+	s.metadata.cluster = cfg.Metadata
+	r.Metadata = &s.metadata
+	if cfg.Service.Host != "" {
+		r.Service = &cfg.Service
+	}
+	return c
+}
+
+// pickWeightedCluster picks one of the clusters of tcp at random by weight. It
+// returns "" if there are none.
+func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
+	x := rand.Uint32N(max(tcp.TotalWeight, 1))
+	for _, c := range tcp.Clusters {
+		if name = c.Name; x < c.Weight {
+			break
+		}
+		x -= c.Weight
+	}
+	return name
+}
+
+// connect connects to an endpoint of c, with up to tcp.ConnectAttempts
+// attempts. If the attempts fail, it returns the last host that it tried along
+// with the error.
+func (s *Session) connect(
+	tcp *compiled.TCPProxy, c *cluster.Cluster,
+) (message.Conn, cluster.DialGeneration, *cluster.Host, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	s.downstream.OnReset(func(*message.ResetError) { cancel() })
+	r := &s.rec
+	pick := cluster.PickContext{
+		OriginalDst: s.connInfo.Local, DynamicHost: s.connInfo.RequestedServerName, DynamicPort: tcp.SNIPort,
+	}
+	if tcp.HashSourceIP {
+		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.Remote.Addr()), true
+	}
+	var last *cluster.Host
+	var generation cluster.DialGeneration
+	var err error
+	for attempts, moves := max(tcp.ConnectAttempts, 1), 0; attempts > 0; attempts-- {
+		var host *cluster.Host
+		if host, err = c.Pick(&pick); err != nil {
+			break
+		}
+		last = host
+		r.Attempts++
+		if r.UpstreamHost != "" {
+			r.EarlierHosts += r.UpstreamHost + ","
+		}
+		r.UpstreamHost = host.DisplayName()
+		r.UpstreamAddress = host.Endpoint().Address
+		s.metadata.endpoint = host.Endpoint().Metadata
+		r.Destination = s.env.LookupPeer(host.Endpoint(), nil)
+		if !host.TryBeginSession() {
+			return nil, generation, nil, cluster.ErrCircuitBreakerOverflow
+		}
+		var up message.Conn
+		r.Timing.PoolWait = telemetry.At(time.Since(r.Start))
+		generation = host.DialGeneration()
+		if binding := c.BindingForSession(s.connInfo.Remote, s.connInfo.Local); tcp.Tunnel != nil {
+			up, err = host.Tunnel(ctx, binding, tcp.Tunnel)
+		} else {
+			up, err = host.Connect(ctx, binding)
+		}
+		r.Timing.PoolReady = telemetry.At(time.Since(r.Start))
+		if err == nil {
+			r.Timing.ConnectStart, r.Timing.ConnectEnd = r.Timing.PoolWait, r.Timing.PoolReady
+			r.Link = host.NewConnTelemetry(up)
+			host.ReportOutcome(cluster.SessionConnected)
+			if peerInfo := hbone.PeerInfoOf(up); peerInfo != nil {
+				r.Destination = s.env.LookupPeer(host.Endpoint(), peerInfo)
+			}
+			return up, generation, host, nil
+		}
+		host.EndSession()
+		if errors.Is(err, cluster.ErrHostUnreachable) && moves < cluster.MaxHostRepicks {
+			moves++
+			attempts++ // does not count, as nothing was sent
+			continue
+		}
+		if ctx.Err() == nil {
+			host.ReportOutcome(cluster.ConnectFailed)
+		}
+	}
+	return nil, generation, last, err
+}
+
+// failConnect ends a session that could not reach an upstream, and counts it as
+// failed.
+func (s *Session) failConnect(reason *filter.Denial, err error) {
+	s.env.Stats.Failed.Add(1)
+	s.connectErr = err
+	s.abort(reason)
+}
+
+// copyBidirectional copies bytes in both directions until the session ends.
+func (s *Session) copyBidirectional(
+	tcp *compiled.TCPProxy, up message.Conn, o *sniff.Inspector, list sessionReporters,
+) {
+	onClientError := func(error) { s.abort(nil) }
+	var clientDone atomic.Bool // the client has finished sending
+	onError := func(err error) {
+		cause, flag := failures.EndpointReset, upstreamErrorFlag(err)
+		// Many servers close with a reset, which is harmless once the client
+		// has finished.
+		if flag == telemetry.FlagNone || clientDone.Load() {
+			cause = failures.Unknown
+		}
+		s.abort(&filter.Denial{Flag: flag, Cause: cause})
+	}
+	s.downstream.OnReset(func(reason *message.ResetError) { onClientError(reason) })
+	up.OnReset(func(reason *message.ResetError) { onError(reason) })
+	s.lastActivity.Store(time.Now().UnixNano())
+	stop := s.startTimers(tcp, list)
+	defer stop()
+
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		s.copyDirection(up, s.downstream, nil, &s.bytesSent, onError)
+	}()
+	s.inspectClientHello(o)
+	s.copyDirection(s.downstream, up, o.BufferedBytes(), &s.bytesReceived, onClientError)
+	clientDone.Store(true)
+	<-done
+	s.downstream.OnReset(nil)
+	up.OnReset(nil)
+	_ = up.Close()           // both directions have already ended
+	_ = s.downstream.Close() // both directions have already ended
+}
+
+// upstreamErrorFlag returns the response flag for an error on the upstream
+// connection. It distinguishes a reset by the endpoint or its proxy from other
+// failures.
+func upstreamErrorFlag(err error) telemetry.Flag {
+	switch r, ok := errors.AsType[*message.ResetError](err); {
+	case !ok:
+		return telemetry.FlagUpstreamConnectionTermination
+	case r.Remote:
+		return telemetry.FlagUpstreamRemoteReset
+	}
+	return telemetry.FlagNone
+}
+
+// copyDirection writes prefix to dst, copies from src to dst until src ends,
+// and then half-closes dst. It adds the number of bytes to count, and calls
+// onError if reading from src fails.
+func (s *Session) copyDirection(src, dst message.Conn, prefix []byte, count *atomic.Uint64, onError func(error)) {
+	// A BlockReader can be waited on without holding a buffer.
+	blocks, _ := src.(message.BlockReader)
+	p, err := message.Chunk{Bytes: prefix}, error(nil)
+	for {
+		if n := len(p.Bytes); n > 0 {
+			s.lastActivity.Store(time.Now().UnixNano())
+			count.Add(uint64(n))
+		}
+		switch {
+		case p.Send(dst) != nil, err == io.EOF && dst.CloseWrite() != nil:
+			s.abort(nil)
+			return
+		case err == io.EOF:
+			return
+		case err != nil:
+			onError(err)
+			return
+		}
+		var ok bool
+		if p, ok = message.ReadBlockChunk(blocks, math.MaxInt64); !ok {
+			p, err = message.ReadChunk(src.Read, message.LargeChunkSize)
+		}
+	}
+}
+
+// logMetadata exposes a session's cluster and endpoint metadata to the
+// %METADATA(...)% log operator. A session has no other metadata.
+type logMetadata struct{ cluster, endpoint *corev3.Metadata }
+
+// Lookup implements [telemetry.Metadata].
+func (m *logMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+	var from *corev3.Metadata
+	switch source {
+	case telemetry.MetadataCluster:
+		from = m.cluster
+	case telemetry.MetadataUpstreamHost:
+		from = m.endpoint
+	}
+	s := from.GetFilterMetadata()[namespace]
+	if s == nil {
+		return nil
+	}
+	return filter.ValueAtPath(s, path)
+}

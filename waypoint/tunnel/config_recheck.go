@@ -1,0 +1,225 @@
+package tunnel
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
+)
+
+// Recheck applies the active configuration to open TCP sessions, in-flight
+// requests and HBONE connections. It runs no filter and calls no service.
+func (s *Server) Recheck() {
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
+	for session := range s.sessions.Range {
+		session.(*tcpproxy.Session).Recheck()
+	}
+	s.Exchange.Recheck()
+	for _, p := range s.boundPorts() {
+		if chain := p.ForNewRequest(); chain != nil {
+			p.drainDeadline(chain)
+		}
+		p.drainUntrustedClients()
+	}
+}
+
+// A tunnelConfigView is a tunnel's state under one compiled configuration. It
+// is immutable.
+type tunnelConfigView struct {
+	config *compiled.Config
+	// connectChain serves CONNECT requests, and chain serves the tunnel's
+	// destination. Either is nil if the configuration has none.
+	connectChain, destinationChain *compiled.Chain
+	// recheckResult applies to everything that is in flight in the tunnel.
+	recheckResult recheck.Result
+
+	// The following fields concern new HTTP requests in the tunnel.
+
+	// closed is true if the tunnel accepts no more requests.
+	closed bool
+	// needsAdmission is true if the tunnel must first pass a network filter
+	// that was added or changed.
+	needsNetworkFilterRun bool
+	// drainDeadline, if not nil, is when the tunnel stops accepting requests
+	// because a guard for CONNECT requests was added or changed.
+	drainDeadline *time.Time
+}
+
+// Current implements [exchange.ChainResolver] and [tcpproxy.ChainResolver].
+func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
+	v := c.currentConfigView()
+	return v.destinationChain, v.recheckResult
+}
+
+// ForNewRequest implements [exchange.ChainResolver].
+func (c *tunneledConn) ForNewRequest() *compiled.Chain {
+	v := c.currentConfigView()
+	if v.needsNetworkFilterRun {
+		v = c.rerunNetworkFilters()
+	}
+	if v.closed || v.drainDeadline != nil && !time.Now().Before(*v.drainDeadline) {
+		return nil
+	}
+	return v.destinationChain
+}
+
+// currentConfigView returns the tunnel's filter chains and recheck result under
+// the active configuration. It never waits for an external service.
+func (c *tunneledConn) currentConfigView() *tunnelConfigView {
+	if v := c.configView.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
+		return v
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, last := c.server.ActiveConfig.Load(), c.configView.Load()
+	if last != nil && last.config == p {
+		return last
+	}
+	v := &c.initialConfigView
+	if last != nil {
+		v = new(tunnelConfigView)
+	}
+	v.connectChain = c.admission.ChainResolver.ForNewRequest()
+	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
+		if leaf := d.Lookup(c.authority, c.connInfo.Local); leaf != nil {
+			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
+		}
+	}
+	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
+		*v = *last
+	} else {
+		c.compareChainsLocked(v)
+	}
+	v.config = p
+	c.configView.Store(v)
+	return v
+}
+
+// compareChainsLocked fills in v by comparing its chains with the filters that
+// the tunnel has passed.
+func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
+	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
+		v.recheckResult, v.closed = recheck.Result{Action: recheck.Drain}, true
+		return
+	}
+	network := recheck.CheckConnection(c.admission.NetworkPlan, v.connectChain.NetworkPlan, c.admission.Conn)
+	if c.mustRecheckNetworkFilters(v) {
+		network = network.MoreSevere(recheck.CheckConnection(c.networkFilterPlan,
+			v.destinationChain.NetworkPlan, &c.connInfo))
+	}
+	request := c.admission.Recheck(v.connectChain.HTTP)
+	v.recheckResult = network.MoreSevere(request)
+	v.closed = v.recheckResult.Action == recheck.Deny
+	v.needsNetworkFilterRun = !v.closed && network.Action == recheck.Drain
+	if request.Action == recheck.Drain {
+		v.drainDeadline = new(c.admission.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
+	}
+}
+
+// hasNetworkFilters reports whether the tunnel is responsible for rechecking
+// the network filters of v.destinationChain. A TCP session rechecks them
+// itself.
+func (c *tunneledConn) mustRecheckNetworkFilters(v *tunnelConfigView) bool {
+	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
+		v.destinationChain.ConfigErr == nil
+}
+
+// rerunNetworkFilters runs changed network filters for a new request in an open
+// tunnel, and returns the resulting view. A service that has already allowed
+// the tunnel is not called again.
+//
+// Only new requests wait here. The filters run on copies of the connection,
+// because in-flight requests are still reading the original.
+func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
+	c.networkFiltersMu.Lock()
+	defer c.networkFiltersMu.Unlock()
+	for {
+		v := c.currentConfigView()
+		if !v.needsNetworkFilterRun {
+			return v
+		}
+		outer, allowed := runFiltersOnConnCopy(c.admission.Conn, c.admission.NetworkPlan, v.connectChain)
+		inside := &c.connInfo
+		if allowed && c.mustRecheckNetworkFilters(v) {
+			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.networkFilterPlan, v.destinationChain)
+		}
+		next := &tunnelConfigView{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
+		c.mu.Lock()
+		if allowed {
+			c.admission.Conn, c.admission.NetworkPlan = outer, v.connectChain.NetworkPlan
+			if c.mustRecheckNetworkFilters(v) {
+				c.connInfo.PassedChecks, c.networkFilterPlan = inside.PassedChecks, v.destinationChain.NetworkPlan
+			}
+			c.compareChainsLocked(next)
+			if !inside.State.Equal(&c.connInfo.State) {
+				// The client must reconnect before HTTP filters see the new
+				// state.
+				next.recheckResult = next.recheckResult.MoreSevere(recheck.Result{Action: recheck.Drain})
+			}
+		} else {
+			next.recheckResult, next.closed = v.recheckResult, true
+		}
+		c.configView.Store(next)
+		c.mu.Unlock()
+	}
+}
+
+// runFiltersOnConnCopy runs the network filters of chain on a copy of conn. It
+// skips them if their guards (filters that can reject a connection) are the
+// same as in the plan that conn has already passed.
+func runFiltersOnConnCopy(
+	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
+) (_ *filter.Conn, allowed bool) {
+	if recheck.SameNonPolicyFilters(passed, chain.NetworkPlan) {
+		return conn, true
+	}
+	clone := conn.Clone()
+	clone.Admitted = true
+	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
+}
+
+// drainDeadline returns the time at which older tunnels stop accepting
+// requests. It applies to tunnels that were opened before the guards of chain
+// (filters that can reject a request) took effect. An idle tunnel is not
+// rechecked until its next request, so the port remembers the time of the
+// change.
+func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if chain.ConfigErr == nil && !recheck.SameNonPolicyFilters(p.connectFilterPlan, chain.HTTP.RecheckPlan) {
+		p.connectFilterPlan, p.connectFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
+	}
+	return p.connectFiltersChangedAt.Add(p.server.DrainTime)
+}
+
+// drainRejectedClients drains the HBONE connections whose handshake would fail
+// under the listener's current TLS settings.
+func (p *listenerPort) drainUntrustedClients() {
+	l := p.currentListener()
+	if l == nil || l.TLS == nil {
+		return
+	}
+	ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
+	if err != nil || ctx.Ready() != nil {
+		// Without usable settings no client could reconnect, so draining would
+		// only cause an outage. A secret's arrival triggers the next recheck.
+		return
+	}
+	settings := ctx.VerifySettings()
+	for _, c := range p.acceptor.Conns() {
+		client := c.UserData.(*hboneClient)
+		if client.verifiedSettings == settings {
+			continue
+		}
+		client.verifiedSettings = settings
+		if err := ctx.VerifyEstablished(c.TLS, client.connectedAt); err != nil {
+			p.server.Log.Warn(
+				"draining an HBONE connection because the listener's TLS settings no longer accept the client",
+				"remote", client.RemoteString, "identity", client.PeerURISAN, "error", err)
+			c.H2().Shutdown(p.server.DrainTime)
+		}
+	}
+}

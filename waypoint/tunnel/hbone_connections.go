@@ -1,0 +1,192 @@
+package tunnel
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+)
+
+// newAcceptor returns the acceptor for the port's HBONE connections. Its
+// callbacks use the configuration that is active when they are called.
+func (p *listenerPort) newAcceptor() *hbone.Acceptor {
+	return &hbone.Acceptor{
+		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
+		ShouldShed:       p.shouldShed,
+		OnHandshakeError: p.server.OnHandshakeError, OnTunnelsParked: p.server.MemoryReclaimer.RecordParkedTunnels,
+		Limit:        &p.server.ConnLimit,
+		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
+	}
+}
+
+// currentListener returns the port's listener in the active configuration. If
+// the listener has been removed, it returns the last one that the port had.
+func (p *listenerPort) currentListener() *compiled.Listener {
+	for _, l := range p.server.ActiveConfig.Load().Listeners {
+		if slices.Contains(l.Addresses, p.addr) {
+			return l
+		}
+	}
+	return p.lastListener.Load()
+}
+
+func (p *listenerPort) tlsConfig() (*tls.Config, error) {
+	l := p.currentListener()
+	switch {
+	case l == nil:
+		return nil, fmt.Errorf("the listener for address %s was removed", p.addr)
+	case l.ConfigErr != nil:
+		return nil, fmt.Errorf("listener %q: %w", l.Name, l.ConfigErr)
+	case l.TLS == nil:
+		return nil, fmt.Errorf("listener %q has no TLS context, but HBONE requires mTLS to identify clients", l.Name)
+	}
+	contexts := p.server.TLSContexts
+	ctx, err := contexts.Server(l.TLS.Key, l.TLS.Context)
+	if err != nil {
+		return nil, fmt.Errorf("listener %q: %w", l.Name, err)
+	}
+	if err := contexts.WaitForSecrets(ctx); err != nil {
+		return nil, fmt.Errorf("listener %q is waiting for its certificates: %w", l.Name, err)
+	}
+	return ctx.Config(), nil
+}
+
+func (p *listenerPort) h2Options() h2.Options {
+	chain := p.ForNewRequest()
+	if chain == nil {
+		return p.server.HTTP2Options
+	}
+	o := chain.HTTP.HTTP2Options(p.server.HTTP2Options, p.server.ConnLifetime)
+	// Allow at least 100 streams. ztunnel ignores the limit, and streams beyond
+	// it would hang in its pool.
+	o.MaxConcurrentStreams = max(o.MaxConcurrentStreams, 100)
+	return o
+}
+
+// An hboneClient describes the peer of an HBONE connection. It is stored in
+// [hbone.Conn.UserData].
+type hboneClient struct {
+	filter.Conn
+	connectedAt time.Time
+	// verifiedSettings identifies the TLS settings that the client was last
+	// verified against after a push. It is guarded by Server.recheckMu.
+	verifiedSettings identity.VerifySettings
+}
+
+// onConnOpened stores the addresses and TLS identities of c in c.UserData, for
+// use by all CONNECT requests on the connection.
+func (p *listenerPort) onConnOpened(c *hbone.Conn) {
+	remote := hbone.AddrPort(c.Remote)
+	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
+		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote,
+		RemoteString: remote.String(), TLS: true,
+		// Policies and logs must see the name in lower case, as in Envoy.
+		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName),
+		Handshake:           &telemetry.TLS{State: &c.TLS},
+	}}
+	if l := p.currentListener(); l != nil && l.TLS != nil {
+		info.Listener = l.Name
+		if ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
+			peer := ctx.Peer(&c.TLS)
+			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
+				peer.Subject, peer.DNSSANs
+			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
+		}
+	}
+	c.UserData = info
+}
+
+// serveConnect serves one stream of an HBONE connection, which is normally a
+// CONNECT request.
+func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
+	chain := p.ForNewRequest()
+	if chain == nil {
+		st.Reset(message.InternalError) // no filter chain can serve the stream
+		return
+	}
+	info := &c.UserData.(*hboneClient).Conn
+	// Network filters may write filter state, so each CONNECT needs a copy.
+	if len(chain.NetworkFilters) > 0 {
+		info = info.Clone()
+		if d := runNetworkFilters(st, chain, info); d != nil {
+			d.WaitDelay(st)
+			st.Reset(message.ConnectError)
+			return
+		}
+	}
+	p.server.Exchange.ServeStream(st, info, chain, p)
+}
+
+// ForNewRequest implements [exchange.ChainResolver]. It returns the filter
+// chain for CONNECT requests on the port, or nil if there is none.
+func (p *listenerPort) ForNewRequest() *compiled.Chain {
+	l := p.currentListener()
+	if l == nil || l.ConfigErr != nil {
+		return nil
+	}
+	if chain := p.server.ActiveConfig.Load().ServingChain(l.Chain); chain != nil && chain.HTTP != nil {
+		return chain
+	}
+	return nil
+}
+
+// Current implements [exchange.ChainResolver].
+func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
+	return p.ForNewRequest(), recheck.Result{}
+}
+
+// shouldShed reports whether to reject a new tunnel on c while the budget for
+// unread data is exhausted. It is the waypoint's closest equivalent to Envoy's
+// overload manager.
+//
+// If the client has few tunnels, a tunnel of another client is evicted instead.
+// A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
+// the client may retry.
+func (p *listenerPort) shouldShed(c *hbone.Conn) (reject bool) {
+	info := &c.UserData.(*hboneClient).Conn
+	if p.server.FairShare.EvictTunnelFor(info.Remote) {
+		return false
+	}
+	p.server.ShedTunnels.Add(1)
+	chain := p.ForNewRequest()
+	if chain == nil {
+		return true
+	}
+	r := telemetry.Record{
+		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name,
+		ResponseCodeDetails: "overload",
+	}
+	info.FillRecord(&r)
+	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
+	p.server.FailureLog.Diagnose(&diagnosis.FailureCase{Record: &r, Cause: failures.Overload})
+	for _, to := range chain.HTTP.AccessLogs {
+		to.Log(&r)
+	}
+	return true
+}
+
+// listConnections returns all HBONE connections, for [memory.FairShare].
+func (s *Server) listConnections() (all []memory.Connection) {
+	for _, a := range s.Acceptors() {
+		for _, c := range a.Conns() {
+			info := &c.UserData.(*hboneClient).Conn
+			all = append(all, memory.Connection{Client: info.PeerURISAN, Remote: info.Remote, Tunnels: c.H2()})
+		}
+	}
+	return all
+}

@@ -1,0 +1,414 @@
+// Package tunnel serves traffic that arrives over HBONE. A client's ztunnel
+// opens an HBONE connection, and sends one CONNECT request on it for each
+// connection that the client makes.
+//
+//	ports.go        binds one socket for each address of a listener
+//	accept.go       handles TLS and the client's identity, and serves each
+//	                CONNECT as an ordinary HTTP exchange
+//	tunnel.go       selects the service, protocol and filter chain of a tunnel,
+//	                and passes it to package exchange or package tcpproxy
+//	recheck.go      applies a configuration push to open tunnels and connections
+//	idle_parking.go       parks a tunnel whose client has not sent data yet
+//	server_first_protocol.go  detects that such a client is waiting for the server
+package tunnel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
+)
+
+// Options holds the dependencies and settings of a [Server].
+type Options struct {
+	ActiveConfig *atomic.Pointer[compiled.Config]
+	// Exchange serves all HTTP requests, including CONNECT. New sets its
+	// NewTunnelHandler field.
+	Exchange        *exchange.Env
+	TCP             *tcpproxy.Env
+	HTTP2Options    h2.Options // base options for downstream HTTP/2
+	TLSContexts     *identity.ContextCache
+	MemoryReclaimer *memory.Reclaimer
+	FailureLog      *diagnosis.Log
+	Log             *slog.Logger
+
+	// Listen binds a listener address from the configuration.
+	Listen func(netip.AddrPort) (net.Listener, error)
+	// OnHandshakeError is called for each connection whose TLS handshake fails.
+	OnHandshakeError func(remote net.Addr, err error)
+	// ConnLifetime limits the lifetime of HBONE connections whose listener sets
+	// no limit.
+	ConnLifetime compiled.ConnectionLifetime
+	// NewConnGrace is how long newly accepted connections are served before
+	// they receive a GOAWAY, after their listener has been removed.
+	NewConnGrace time.Duration
+	// DrainTime is how long connections and tunnels may continue after a push
+	// has removed their listener, rejected their client or changed one of their
+	// guards. If it is zero, [recheck.DefaultDrainTime] applies.
+	DrainTime time.Duration
+}
+
+// A Server listens on the ports of the active configuration, and serves the
+// tunnels that clients open on them.
+type Server struct {
+	Options
+	// FairShare evicts tunnels in favor of clients that have fewer of them.
+	FairShare *memory.FairShare
+	// ShedTunnels counts the tunnels that were rejected because no other tunnel
+	// could be evicted.
+	ShedTunnels  atomic.Uint64
+	ConnLimit    hbone.ConnLimit          // shared by all ports
+	PendingConns hbone.PendingConnLimiter // connections without a stream, on all ports
+
+	mu          sync.Mutex
+	portsByAddr map[netip.AddrPort]*listenerPort
+	acceptors   []*hbone.Acceptor // includes closed ports that are draining
+	closed      bool
+
+	sessions            sync.Map // set of open *tcpproxy.Session
+	serverFirstDetector serverFirstDetector
+	recheckMu           sync.Mutex
+	lastConnID          atomic.Uint64
+}
+
+// New returns a Server that is not listening yet; see [Server.Bind].
+func New(o Options) *Server {
+	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
+	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listenerPort{}}
+	s.FairShare = memory.NewFairShare(s.listConnections)
+	o.Exchange.NewTunnelHandler = s.newTunnelHandler
+	return s
+}
+
+// newConnID returns a unique ID for an HBONE connection or a tunneled
+// connection.
+func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
+
+// newTunnelHandler returns the handler for a CONNECT request, or nil if it has
+// no destination. It is called before the response is sent.
+//
+// Like Envoy, the proxy rejects a tunnel without a destination in one of two
+// ways. Without protocol detection, the chain is selected immediately and a
+// missing chain results in a 503. With protocol detection, the 200 is sent
+// first and the tunnel is then reset.
+func (s *Server) newTunnelHandler(
+	x *filter.Exchange, a *exchange.TunnelAdmission, to *compiled.InternalListener,
+) exchange.TunnelHandler {
+	if to.ConfigErr != nil {
+		return nil // the exchange reports the reason
+	}
+	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
+	in := &c.connInfo
+	in.ID, in.Peer, in.TunnelStart = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
+	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
+	x.Conn.State.CopyShared(&x.State, &in.State)
+	// Restore the addresses as the original_dst listener filter does.
+	if to.RestoresOriginalDst {
+		in.Local = originalDst(&in.State)
+		if text, ok := in.State.Get(filter.OriginalDstRemoteKey); ok {
+			if a, err := netip.ParseAddrPort(text); err == nil {
+				in.Remote = a
+			}
+		}
+	}
+	c.authority, _ = in.State.Get(filter.AuthorityKey)
+	c.protocolMatch = to.Lookup(c.authority, in.Local)
+	if c.protocolMatch == nil && (!in.Local.IsValid() || !to.InspectsHTTP(in.Local.Port())) {
+		logNoChain(in, to, nil) // the exchange writes the failure log
+		return nil
+	}
+	return c
+}
+
+// originalDst returns the destination of a CONNECT request from filter state,
+// as the original_dst listener filter does. As in Envoy, the result is invalid
+// for a hostname, a missing or invalid port, or an IPv4-mapped address.
+func originalDst(state *filter.State) netip.AddrPort {
+	text, _ := state.Get(filter.OriginalDstLocalKey)
+	a, err := netip.ParseAddrPort(text)
+	if err != nil || a.Addr().Is4In6() || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
+		return netip.AddrPort{}
+	}
+	return a
+}
+
+// hasCanonicalPort reports whether the port of the address text has no leading
+// zeros. netip accepts "080", but another parser may interpret it differently.
+func hasCanonicalPort(text string) bool {
+	port := text[strings.LastIndexByte(text, ':')+1:]
+	return port == "0" || port[0] != '0'
+}
+
+// A tunneledConn is the connection inside a tunnel. It keeps the information
+// needed to look up its filter chain again after a configuration change.
+type tunneledConn struct {
+	server       *Server
+	admission    *exchange.TunnelAdmission // of the CONNECT request
+	connInfo     filter.Conn
+	listenerName string
+	authority    string
+	protocol     compiled.SniffedProtocol
+	clientActive atomic.Bool         // the client sent data or disconnected
+	httpConn     exchange.Connection // used only for HTTP
+
+	// internalListener and protocolMatch are the results of routing the CONNECT
+	// request. Serve clears them.
+	internalListener *compiled.InternalListener
+	protocolMatch    *compiled.ProtocolMatch
+
+	carriesHTTP bool // set before the first view is computed
+
+	// admitting is held while changed network filters see the tunnel, which may
+	// involve calling a service. It is taken before mu.
+	networkFiltersMu sync.Mutex
+	// mu is held while a view is computed. It guards admission and
+	// networkFilterPlan.
+	mu sync.Mutex
+	// The network filters that an HTTP tunnel has passed.
+	networkFilterPlan *recheck.FilterPlan
+	configView        atomic.Pointer[tunnelConfigView] // nil until it is first needed
+	initialConfigView tunnelConfigView                 // saves an allocation while no push arrives
+}
+
+// Serve implements [exchange.TunnelHandler].
+func (c *tunneledConn) Serve(t message.Conn) {
+	s, to, leaf := c.server, c.internalListener, c.protocolMatch
+	// A long-lived tunnel must not keep an old configuration alive.
+	c.internalListener, c.protocolMatch = nil, nil
+	port := c.connInfo.Local.Port()
+	var o *sniff.Inspector
+	// Skip protocol detection if the chain does not depend on the protocol.
+	// Envoy inspects in that case too, which delays server-first protocols.
+	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
+		o = sniff.NewInspector(t, to.InspectTimeout)
+		if leaf != nil {
+			s.serverFirstDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
+		}
+		var err error
+		c.protocol, err = o.DetectProtocol()
+		c.clientActive.Store(true)
+		if err != nil && !canServeAfterSniffError(err, to) {
+			t.Reset(inspectionResetCode(err))
+			return
+		}
+	}
+	var chain *compiled.Chain
+	if leaf != nil {
+		chain = s.ActiveConfig.Load().ServingChain(leaf.ForProtocol(c.protocol))
+	}
+	if chain == nil {
+		logNoChain(&c.connInfo, to, s.FailureLog)
+		t.Reset(message.ConnectError)
+		return
+	}
+	switch {
+	case chain.HTTP != nil:
+		s.serveHTTP(t, c, chain, o.BufferedBytes())
+	case chain.TCP != nil || chain.ConfigErr != nil:
+		session := s.TCP.NewSession(t, &c.connInfo, c)
+		if to.InspectsTLS(port) {
+			if o == nil {
+				o = sniff.NewInspector(t, to.InspectTimeout)
+			}
+			// If only logs need the server name, read it as the ClientHello
+			// passes through instead of waiting for it.
+			if !chain.ReadsServerName {
+				session.EnableHelloInspection(to.InspectTimeout)
+			} else if err := c.readClientHello(o); err != nil {
+				if !canServeAfterSniffError(err, to) {
+					t.Reset(inspectionResetCode(err))
+					return
+				}
+				// Policies are evaluated again if a ClientHello arrives later.
+				session.EnableHelloInspection(to.InspectTimeout)
+			}
+		}
+		s.sessions.Store(session, nil)
+		defer s.sessions.Delete(session)
+		session.Serve(o)
+	default:
+		t.Reset(message.ConnectError)
+	}
+}
+
+// canServeAfterSniffError reports whether a connection is still served after
+// its inspection failed with err. It is then treated as neither HTTP nor TLS.
+func canServeAfterSniffError(err error, to *compiled.InternalListener) bool {
+	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
+}
+
+// inspectionResetCode returns the reset code for a tunnel whose inspection
+// failed with err. A client that simply closed the connection gets NO_ERROR.
+func inspectionResetCode(err error) message.ResetCode {
+	if errors.Is(err, io.EOF) {
+		return message.NoError
+	}
+	return message.ConnectError
+}
+
+// readClientHello reads the client's TLS ClientHello and stores its server name
+// in c.connInfo.
+func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
+	h, err := o.ReadClientHello()
+	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName, h.Kind == sniff.UnreadableHello
+	return err
+}
+
+// runNetworkFilters runs the network filters of chain on info, and then their
+// deferred checks. It returns the first denial, or nil if the connection is
+// allowed. A reset of t cancels the checks.
+func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
+	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
+	info.Metadata.Reset()
+	for _, f := range chain.NetworkFilters {
+		if d := f.Connect(info); d != nil {
+			return d
+		}
+	}
+	checks := info.PendingChecks
+	if info.PendingChecks = nil; len(checks) == 0 {
+		return nil
+	}
+	if d := filter.RunChecks(t, checks); d != nil {
+		return d
+	}
+	for _, q := range checks {
+		info.PassedChecks = append(info.PassedChecks, q.Key)
+	}
+	return nil
+}
+
+// A resetNotifier reports that the peer of a connection has reset it.
+type resetNotifier interface {
+	OnReset(f func(*message.ResetError))
+}
+
+// nopResetNotifier never reports a reset. It is used for a connection that is
+// already serving requests, whose codec owns the OnReset callback.
+type nopResetNotifier struct{}
+
+func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
+
+func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
+	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
+		if d.Cause != failures.Unknown {
+			s.FailureLog.Diagnose(&diagnosis.FailureCase{
+				Record: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause, Detail: d.Reason,
+			})
+		}
+		d.WaitDelay(t)
+		t.Reset(message.ConnectError)
+		return
+	}
+	c.connInfo.Admitted, c.httpConn.Conn = true, t
+	c.carriesHTTP, c.networkFilterPlan = true, chain.NetworkPlan
+	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
+		s.serverFirstDetector.watchSilentClient(s, c, chain)
+		if c.awaitOrPark() {
+			return
+		}
+	}
+	s.serveWithHTTPCodec(c, chain.HTTP.Codec, prefix)
+}
+
+// serveWithHTTPCodec determines the client's HTTP version and serves its
+// requests.
+func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
+	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
+	switch {
+	case codec == hcmv3.HttpConnectionManager_HTTP2:
+		isH2 = true
+	case codec == hcmv3.HttpConnectionManager_HTTP1:
+		isH2 = false
+	case c.protocol == compiled.NotSniffed:
+		// With codec_type AUTO on a port without protocol detection, the codec
+		// itself looks for the HTTP/2 preface.
+		buf := firstReadPool.Get().(*[firstReadSize]byte)
+		defer firstReadPool.Put(buf) // the codec has copied the bytes by then
+		var err error
+		isH2, prefix, err = sniffPreface(t, buf[:0])
+		c.clientActive.Store(true)
+		if err != nil {
+			_ = t.Close() // the client closed without a request
+			return
+		}
+	}
+	c.httpConn = exchange.Connection{
+		Conn: t, Info: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
+		H2Options: &s.HTTP2Options,
+	}
+	err := s.Exchange.ServeConn(&c.httpConn)
+	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
+		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.Local.String(), "remote",
+			c.connInfo.Remote.String(), "error", err)
+	}
+}
+
+// firstReadSize is the size of the first read from a tunnel. It is small
+// because idle tunnels block in that read.
+const firstReadSize = 64
+
+var firstReadPool = sync.Pool{New: func() any { return new([firstReadSize]byte) }}
+
+// sniffPreface reads the first bytes of t into buf, and reports whether they
+// are the HTTP/2 connection preface. It also returns the bytes that it read.
+func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error) {
+	for {
+		n, err := t.Read(buf[len(buf):cap(buf)])
+		buf = buf[:len(buf)+n]
+		k := min(len(buf), len(sniff.HTTP2Preface))
+		if k > 0 && string(buf[:k]) != sniff.HTTP2Preface[:k] {
+			return false, buf, nil
+		}
+		if k == len(sniff.HTTP2Preface) {
+			return true, buf, nil
+		}
+		if err != nil {
+			return false, buf, err
+		}
+	}
+}
+
+// newConnRecord returns a telemetry record for a connection that ended before
+// any request or TCP session started.
+func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
+	r := &telemetry.Record{Start: now}
+	in.FillRecord(r)
+	return r
+}
+
+// logNoChain reports a tunnel without a matching filter chain to the listener's
+// access logs and to the failure log. log may be nil.
+func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
+	r := newConnRecord(in, time.Now())
+	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
+	r.Flags.Set(telemetry.FlagNoRouteFound)
+	log.Diagnose(&diagnosis.FailureCase{Record: r, Cause: failures.NoService, TunnelDst: in.Local, Listener: to})
+	for _, l := range to.AccessLogs {
+		l.Log(r)
+	}
+}

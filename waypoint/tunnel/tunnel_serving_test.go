@@ -1,0 +1,126 @@
+package tunnel
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+)
+
+func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
+	for text, valid := range map[string]bool{
+		"10.0.0.1:80": true, "[2001:db8::1]:80": true, "10.0.0.1:0": true,
+		"": false, "10.0.0.1": false, "10.0.0.1:080": false, "10.0.0.1:65536": false, "cart.shop:80": false,
+		"[::ffff:10.0.0.1]:80": false, "[fe80::1%eth0]:80": false,
+	} {
+		var state filter.State
+		state.Set(filter.OriginalDstLocalKey, text, filter.NotShared)
+		if got := originalDst(&state); got.IsValid() != valid || valid && got.String() != text {
+			t.Errorf("originalDst(%q) = %v, want valid = %v", text, got, valid)
+		}
+	}
+}
+
+// A readerConn is a tunnel that can only be read.
+type readerConn struct {
+	message.Conn
+	r io.Reader
+}
+
+func (c readerConn) Read(p []byte) (int, error) { return c.r.Read(p) }
+
+// TestSniffPreface verifies that the protocol is detected from data that
+// arrives byte by byte, as soon as the data is unambiguous.
+func TestSniffPreface(t *testing.T) {
+	for _, c := range []struct {
+		input, read string
+		isH2        bool
+		err         error
+	}{
+		{sniff.HTTP2Preface + "frames", sniff.HTTP2Preface, true, nil},
+		{"POST / HTTP/1.1\r\n", "PO", false, nil},
+		{"PRI * HTTP/2", "PRI * HTTP/2", false, io.EOF},
+		{"", "", false, io.EOF},
+	} {
+		conn := readerConn{r: iotest.OneByteReader(strings.NewReader(c.input))}
+		isH2, read, err := sniffPreface(conn, make([]byte, 0, firstReadSize))
+		if isH2 != c.isH2 || string(read) != c.read || !errors.Is(err, c.err) {
+			t.Errorf("sniffPreface(%q) = %v, %q, %v; want %v, %q, %v", c.input, isH2, read, err, c.isH2, c.read, c.err)
+		}
+	}
+}
+
+// An externalGuard is a network filter that calls a service, like ext_authz.
+type externalAuthzFilter struct {
+	denial *filter.Denial
+	calls  int
+}
+
+func (*externalAuthzFilter) Name() string { return "guard" }
+
+func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
+	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+		Key: "guard", Run: func(context.Context) *filter.Denial { g.calls++; return g.denial },
+	})
+	return nil
+}
+
+// TestAddedGuardChecksOpenTunnel verifies that a network filter that a push
+// adds runs once before the next request of an open tunnel, and that its denial
+// closes the tunnel.
+func TestAddedGuardChecksOpenTunnel(t *testing.T) {
+	for name, denial := range map[string]*filter.Denial{"allowed": nil, "denied": {}} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestServer(t)
+			activate := func(chain *compiled.Chain) {
+				p := configWithListeners(hboneAddress)
+				p.InternalListeners = map[string]*compiled.InternalListener{
+					"main": {DefaultMatch: &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: chain}}},
+				}
+				testutil.NoError(t, s.activate(p))
+			}
+			open := &compiled.Chain{HTTP: &compiled.HTTPManager{}}
+			activate(open)
+			c := &tunneledConn{
+				server: s.Server, listenerName: "main", carriesHTTP: true,
+				admission: &exchange.TunnelAdmission{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
+			}
+			if c.ForNewRequest() != open {
+				t.Fatal("the tunnel does not use its chain before the push")
+			}
+
+			guard := &externalAuthzFilter{denial: denial}
+			guarded := &compiled.Chain{
+				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.FilterPlan{},
+			}
+			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigKey{1})
+			activate(guarded)
+			if c.Current(); guard.calls != 0 {
+				t.Error("the recheck of in-flight requests called the service")
+			}
+			want := guarded
+			if denial != nil {
+				want = nil
+			}
+			for i := range 2 {
+				if got := c.ForNewRequest(); got != want || guard.calls != 1 {
+					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
+				}
+			}
+			if got := slices.Contains(c.connInfo.PassedChecks, "guard"); got != (denial == nil) {
+				t.Errorf("passed checks = %q", c.connInfo.PassedChecks)
+			}
+		})
+	}
+}

@@ -1,0 +1,231 @@
+// Package xdsfields classifies xDS fields by how gowaypoint supports them. The
+// embedded file fields.txt has a rule for each known field. Package config uses
+// the rules to report unsupported configuration. Packages route and identity
+// use them to make individual routes and TLS contexts fail closed.
+package xdsfields
+
+import (
+	_ "embed"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+//go:embed fields.txt
+var embeddedFieldsTxt string
+
+// A SupportClass specifies how the proxy handles an xDS field that is set.
+type SupportClass uint8
+
+// The support classes, in order of increasing severity.
+const (
+	// Supported means that the field has its documented effect.
+	Supported SupportClass = iota
+	// Inert means that the field has no observable effect in gowaypoint.
+	// fields.txt gives the reason.
+	Inert
+	// Reported means that the field is unsupported, and is ignored and
+	// reported. Ignoring it does not affect security.
+	Reported
+	// FailClosed means that the field is unsupported and unsafe to ignore. The
+	// chain or cluster that contains it serves no traffic.
+	FailClosed
+)
+
+var classNames = [...]string{"honoured", "inert", "reported", "refused"}
+
+func (c SupportClass) String() string { return classNames[c] }
+
+// MarshalText implements encoding.TextMarshaler, for JSON.
+func (c SupportClass) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (c *SupportClass) UnmarshalText(text []byte) error {
+	for class := Supported; class <= FailClosed; class++ {
+		if class.String() == string(text) {
+			*c = class
+			return nil
+		}
+	}
+	return fmt.Errorf("unknown field class %q", text)
+}
+
+// A Rule classifies one xDS field or extension type. It is either a line of
+// fields.txt or a default for an unlisted field.
+type Rule struct {
+	// Path is the message's full name, a dot and the field name. Types that
+	// exist only as a TypedStruct have the prefix "struct:".
+	Path   string
+	Class  SupportClass
+	Reason string
+	// EnforcedElsewhere is true if the code that compiles the field fails
+	// closed for it, possibly for less than the whole chain.
+	EnforcedElsewhere bool
+	// CoversSubfields is true if the code that supports the field also handles
+	// all fields nested in it, so that they have no rules.
+	CoversSubfields bool
+	// ValueRules overrides the rule for specific values of the field.
+	ValueRules map[string]*Rule
+}
+
+// A Table is the parsed content of fields.txt. It must not be modified.
+type Table struct {
+	Rules map[string]*Rule // by path
+	// TypeRules holds the rules that apply to an entire extension, by
+	// configuration type.
+	TypeRules map[string]*Rule
+	// ListedMessages holds the names of the messages that have a section in
+	// fields.txt.
+	ListedMessages map[string]bool
+	// failClosedPrefixes lists the prefixes of message names whose unlisted
+	// fields fail closed.
+	failClosedPrefixes []string
+}
+
+// Load returns the table. It parses fields.txt on the first call.
+var Load = sync.OnceValue(func() *Table {
+	t, err := parseTable(embeddedFieldsTxt)
+	if err != nil {
+		panic(err) // the file is embedded and tested
+	}
+	return t
+})
+
+// RuleFor returns the rule for the field fd, or a default rule if it is
+// unlisted.
+func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
+	// Do not use fd.FullName, because for an extension field it does not
+	// include the message.
+	message := fd.ContainingMessage().FullName()
+	path := string(message) + "." + string(fd.Name())
+	if r := t.Rules[path]; r != nil {
+		return r
+	}
+	return t.UnlistedRule(message, path)
+}
+
+// parseTable parses the content of fields.txt, whose lines have these forms:
+//
+//	[message]
+//	field, field = VALUE | class | location or reason
+//	secure | prefix
+//	whole | message | class | reason
+//
+// See [Rule.Path] for how the rules are keyed.
+func parseTable(text string) (*Table, error) {
+	t := &Table{Rules: map[string]*Rule{}, TypeRules: map[string]*Rule{}, ListedMessages: map[string]bool{}}
+	message := ""
+	for i, line := range strings.Split(text, "\n") {
+		var err error
+		switch line = strings.TrimSpace(line); {
+		case line == "" || line[0] == '#':
+		case line[0] == '[':
+			if message = strings.Trim(line, "[]"); t.ListedMessages[message] {
+				err = fmt.Errorf("duplicate section [%s]", message)
+			}
+			t.ListedMessages[message] = true
+		case strings.HasPrefix(line, "secure |"):
+			t.failClosedPrefixes = append(t.failClosedPrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+		case strings.HasPrefix(line, "whole |"):
+			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
+		default:
+			err = t.addFieldRules(message, line)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("fields.txt:%d: %w", i+1, err)
+		}
+	}
+	return t, nil
+}
+
+// parseRule parses the three columns of a line. The result's Path is the
+// unprocessed first column.
+func parseRule(line string) (Rule, error) {
+	cols := strings.SplitN(line, "|", 3)
+	if len(cols) != 3 || cols[2] == "" {
+		return Rule{}, errors.New("invalid line: expected field | class | location or reason")
+	}
+	name := strings.TrimSpace(cols[1])
+	class := slices.Index(classNames[:], name)
+	if class < 0 {
+		return Rule{}, fmt.Errorf("unknown class %q", name)
+	}
+	return Rule{Path: strings.TrimSpace(cols[0]), Class: SupportClass(class), Reason: strings.TrimSpace(cols[2])}, nil
+}
+
+// addTypeRule adds a "whole" line, which classifies an entire extension type.
+func (t *Table) addTypeRule(line string) error {
+	r, err := parseRule(line)
+	if err != nil {
+		return err
+	}
+	if t.TypeRules[r.Path] != nil {
+		return fmt.Errorf("duplicate entry for %s", r.Path)
+	}
+	// The chain compiler fails closed for an unimplemented filter.
+	r.EnforcedElsewhere = true
+	t.TypeRules[r.Path] = &r
+	return nil
+}
+
+// addFieldRules adds a line that classifies one or more fields of the given
+// message.
+func (t *Table) addFieldRules(message, line string) error {
+	all, err := parseRule(line)
+	if err != nil {
+		return err
+	}
+	switch all.Class {
+	case FailClosed:
+		all.Reason, all.EnforcedElsewhere = strings.CutPrefix(all.Reason, "route: ")
+	case Supported:
+		all.Reason, all.CoversSubfields = strings.CutSuffix(all.Reason, ": whole")
+	}
+	for field := range strings.SplitSeq(all.Path, ",") {
+		r := all
+		r.Path = message + "." + strings.TrimSpace(field)
+		if err := t.addRule(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *Table) addRule(r *Rule) error {
+	path, value, has := strings.Cut(r.Path, " = ")
+	if !has {
+		if t.Rules[r.Path] != nil {
+			return fmt.Errorf("duplicate entry for %s", r.Path)
+		}
+		t.Rules[r.Path] = r
+		return nil
+	}
+	all := t.Rules[path]
+	if all == nil {
+		return fmt.Errorf("%s: a field's default line must come before its lines for specific values", path)
+	}
+	if all.ValueRules == nil {
+		all.ValueRules = map[string]*Rule{}
+	}
+	all.ValueRules[value] = r
+	return nil
+}
+
+// UnlistedRule returns the default rule for a path that fields.txt does not
+// list. Its class is FailClosed if message is security sensitive, and Reported
+// otherwise.
+func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
+	for _, p := range t.failClosedPrefixes {
+		if strings.HasPrefix(string(message), p) {
+			return &Rule{
+				Path: path, Class: FailClosed,
+				Reason: "this field is not supported, and ignoring it could affect security",
+			}
+		}
+	}
+	return &Rule{Path: path, Class: Reported, Reason: "this field is not supported"}
+}

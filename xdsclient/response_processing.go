@@ -1,0 +1,287 @@
+package xdsclient
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+)
+
+// An inflightResponse holds the state of the response that is being processed,
+// between the calls to receive and finish.
+type inflightResponse struct {
+	subscription *subscription
+	response     *discoveryv3.DeltaDiscoveryResponse
+	update       *Update
+	// resourcesToCache holds the resources that finish will add to the cache:
+	// those in update, and the malformed ones. rejected holds the reasons for
+	// the malformed ones.
+	resourcesToCache []*Resource
+	rejected         []Rejection
+}
+
+// receive starts processing resp. It returns the update for the handler to
+// apply, or nil if nothing has changed. In both cases the caller must call
+// finish afterward.
+//
+// receive copies the resource values that it keeps, because their memory is
+// reused after it returns. As in Envoy, a response of a type that was not
+// requested on this stream is ignored, because the server would treat an ACK as
+// a subscription.
+func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
+	s := m.subsByType[resp.GetTypeUrl()]
+	if s == nil || !s.initialRequestSent {
+		m.warnf("ignored a response of type %q, which the client is not subscribed to", resp.GetTypeUrl())
+		return nil
+	}
+	s.stats.Attempts++
+	f := &inflightResponse{subscription: s, response: resp, update: &Update{
+		TypeURL:       s.typeURL,
+		First:         !s.stats.Received,
+		SystemVersion: resp.GetSystemVersionInfo(),
+	}}
+	m.inflightResponse = f
+	if m.cleanResource != nil {
+		for _, r := range resp.GetResources() {
+			if got := r.GetResource(); got != nil {
+				got.Value = m.cleanResource(got.GetTypeUrl(), got.GetValue())
+			}
+		}
+	}
+
+	first, ambiguous := indexResourceNames(resp)
+	for i, r := range resp.GetResources() {
+		s.stats.Bytes += uint64(len(r.GetResource().GetValue()))
+		name := r.GetName()
+		if name != "" && !s.isSubscribed(name) {
+			continue // unsubscribed while resp was in flight
+		}
+		if name == "" {
+			f.rejected = append(f.rejected, Rejection{
+				Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty",
+			})
+			continue
+		}
+		if first[name] != r {
+			continue // an identical or already rejected duplicate
+		}
+		f.classifyResource(r, ambiguous[name])
+	}
+	removed := resp.GetRemovedResources()
+	if s.wildcard && s.versionsOmitted && !s.gotResponse {
+		removed = sortedNames(s.entries)
+	}
+	alreadyRemoved := make(map[string]bool, len(removed))
+	for _, name := range removed {
+		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil && !alreadyRemoved[name] {
+			alreadyRemoved[name] = true // report each removal only once
+			f.update.Removed = append(f.update.Removed, name)
+		}
+	}
+	for _, e := range resp.GetResourceErrors() {
+		m.warnf("%s: the control plane reports an error for %q: %s", ShortType(s.typeURL),
+			e.GetResourceName().GetName(), e.GetErrorDetail().GetMessage())
+	}
+	if n := len(resp.GetRemovedResourceNames()); n > 0 {
+		m.warnf("%s: ignored %d removals in removed_resource_names because dynamic parameters are not supported",
+			ShortType(s.typeURL), n)
+	}
+	if len(f.update.Changed) == 0 && len(f.update.Removed) == 0 && !f.update.First {
+		return nil
+	}
+	return f.update
+}
+
+// classifyResource determines whether r is unchanged, changed or malformed, and
+// records the result in f. If the string argument ambiguous is not empty, r is
+// rejected because its name is ambiguous, with that string as the reason.
+func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
+	s := f.subscription
+	e := s.entries[r.GetName()]
+	hasAccepted := e != nil && e.accepted != nil
+	candidate := func() *Resource {
+		res := &Resource{TypeURL: s.typeURL, Name: r.GetName(), Version: r.GetVersion()}
+		res.setValue(r.GetResource().GetValue(), e)
+		f.resourcesToCache = append(f.resourcesToCache, res)
+		return res
+	}
+	malformed := func(field, reason string) {
+		f.rejected = append(f.rejected, candidate().Reject(field, reason))
+	}
+	switch got := r.GetResource(); {
+	case ambiguous != "":
+		malformed("name", ambiguous)
+	case r.GetTtl() != nil:
+		malformed("ttl",
+			"expiring resources are not supported; send the resource without a ttl and remove it explicitly")
+	case r.GetResourceName() != nil:
+		malformed("resource_name", "dynamic parameters are not supported; use name")
+	case got == nil && hasAccepted:
+		// A resource without a body is a heartbeat, so the cached version
+		// remains valid.
+	case got == nil:
+		malformed("resource", "missing")
+	case got.GetTypeUrl() != s.typeURL:
+		malformed("resource.type_url",
+			fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
+	case hasAccepted && s.isUnchanged(e.accepted, got.GetValue()):
+		s.stats.Unchanged++
+		// Only the version string can differ. If a rejected version has been
+		// reverted, its failure is cleared.
+		if e.accepted.Version != r.GetVersion() {
+			next := *e.accepted // copy, because Resources are immutable
+			next.Version = r.GetVersion()
+			e.accepted = &next
+		}
+		e.failure = nil
+	default:
+		f.update.Changed = append(f.update.Changed, candidate())
+	}
+}
+
+// indexResourceNames returns the first resource with each name in resp. It also
+// returns the names that resp uses ambiguously, each mapped to the reason.
+// Envoy would reject such a response entirely.
+func indexResourceNames(
+	resp *discoveryv3.DeltaDiscoveryResponse,
+) (first map[string]*discoveryv3.Resource, ambiguous map[string]string) {
+	ambiguous = make(map[string]string)
+	first = make(map[string]*discoveryv3.Resource, len(resp.GetResources()))
+	for _, r := range resp.GetResources() {
+		other, duplicate := first[r.GetName()]
+		if !duplicate {
+			first[r.GetName()] = r
+		} else if !bytes.Equal(other.GetResource().GetValue(), r.GetResource().GetValue()) {
+			ambiguous[r.GetName()] = "the response contains two different resources with this name"
+		}
+	}
+	for _, name := range resp.GetRemovedResources() {
+		if first[name] != nil {
+			ambiguous[name] = "the response both updates and removes this resource"
+		}
+	}
+	return first, ambiguous
+}
+
+// finish completes the response that was passed to receive. It caches the
+// resources that were not rejected, records the failures, and queues an ACK or
+// NACK. now is the time of the update. unapplied lists the parts that the
+// handler accepted but did not activate; see [PartialHandler].
+func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapplied ...Rejection) {
+	f := m.inflightResponse
+	if f == nil {
+		return
+	}
+	m.inflightResponse = nil
+	s := f.subscription
+	rejected = append(f.rejected, rejected...)
+	failures := make(map[string]*Failure)
+	for _, r := range rejected {
+		fail := failures[r.Name]
+		if fail == nil {
+			failures[r.Name] = &Failure{Time: now, Details: r.details()}
+		} else {
+			fail.Details += "; " + r.details()
+		}
+	}
+	if !s.gotResponse && s.wildcard {
+		s.dropNeverAcceptedEntries()
+	}
+	s.gotResponse, s.stats.Received = true, true
+	for _, r := range f.resourcesToCache {
+		if !s.isSubscribed(r.Name) {
+			continue // unsubscribed during Apply
+		}
+		e := s.entries[r.Name]
+		if e == nil {
+			e = &cacheEntry{}
+			s.entries[r.Name] = e
+		}
+		if fail := failures[r.Name]; fail != nil {
+			fail.Resource = r
+			e.failure = fail
+			continue
+		}
+		e.accepted, e.lastUpdated, e.failure = s.toCachedForm(r), now, nil
+	}
+	for _, name := range f.update.Removed {
+		delete(s.entries, name)
+	}
+	for _, name := range f.response.GetRemovedResources() {
+		if e := s.entries[name]; e != nil && e.accepted == nil && failures[name] == nil {
+			// The resource was never accepted, so the handler need not be
+			// notified. This only clears its failure.
+			delete(s.entries, name)
+		}
+	}
+	m.queueAckOrNack(f, rejected, unapplied, now)
+}
+
+// queueAckOrNack queues an ACK for the response f, or a NACK if rejected or
+// unapplied is not empty, and updates the type's counters.
+func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied []Rejection, now time.Time) {
+	s, resp := f.subscription, f.response
+	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
+	s.stats.Nonce = resp.GetNonce()
+	s.stats.LastUpdate = now
+	if len(rejected)+len(unapplied) == 0 {
+		s.stats.Accepted++
+		s.stats.SystemVersion = resp.GetSystemVersionInfo()
+		s.stats.LastError = ""
+	} else {
+		req.ErrorDetail = errorDetail(s.typeURL, append(rejected, unapplied...))
+		if detail := req.ErrorDetail.GetMessage(); detail != s.stats.LastError {
+			// The handler has more information about unapplied parts, so only
+			// rejections are logged here.
+			if len(rejected) > 0 {
+				// Log each error once, although istiod resends all listeners
+				// with every push.
+				m.warnf("%s: rejected: %s", ShortType(s.typeURL), detail)
+			}
+			s.stats.LastError = detail
+		}
+		s.stats.Rejected++
+		s.stats.LastErrorTime = now
+	}
+	if m.streamOpen {
+		m.pendingAcks = append(m.pendingAcks, req)
+	}
+}
+
+// dropNeverAcceptedEntries removes the cache entries of resources that were
+// rejected and never accepted. The server does not know that the client
+// remembers them, so it would not report their removal after a reconnect. If
+// they still exist, the first response on the new stream includes them again.
+func (s *subscription) dropNeverAcceptedEntries() {
+	for name, e := range s.entries {
+		if e.accepted == nil {
+			delete(s.entries, name)
+		}
+	}
+}
+
+// toCachedForm returns the form in which the accepted resource r is cached: r
+// itself, or a copy whose Value is the SHA-256 digest for a digest-only type.
+func (s *subscription) toCachedForm(r *Resource) *Resource {
+	if !s.digestOnly {
+		return r
+	}
+	sum := sha256.Sum256(r.Bytes())
+	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version, Value: sum[:]}
+}
+
+// isUnchanged reports whether the serialized message value equals the given
+// cached resource. For a type in [Config.DigestOnly] it compares digests.
+func (s *subscription) isUnchanged(kept *Resource, value []byte) bool {
+	if s.digestOnly {
+		sum := sha256.Sum256(value)
+		return bytes.Equal(kept.Value, sum[:])
+	}
+	return kept.equalsBytes(value)
+}
+
+func (m *stateMachine) warnf(format string, args ...any) {
+	m.warnings = append(m.warnings, fmt.Sprintf(format, args...))
+}
