@@ -90,8 +90,9 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	return p
 }
 
-// allClausesPolicySet returns a set with one clause of each kind. For
-// allClausesRequest, every clause has to be evaluated.
+// allClausesPolicySet returns a policy set that contains one clause of each
+// type. To decide the request that allClausesRequest returns, the set has to
+// evaluate every clause.
 func allClausesPolicySet(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {

@@ -8,9 +8,10 @@ import (
 	"unsafe"
 )
 
-// matchCertificate reports whether the peer's certificate satisfies c. A peer
-// without any known name may have a certificate without names or no certificate
-// at all, so [AnyName] matches such a peer only possibly.
+// matchCertificate reports whether the peer's certificate satisfies the clause
+// c under match mode r. If no name of the peer is known, the peer may have a
+// certificate without names or no certificate at all. An [AnyName] clause then
+// matches in possibleMatch mode, but not in certainMatch mode.
 func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
@@ -82,10 +83,11 @@ func hostMatchesDNSName(host, name string) bool {
 
 func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
-// matchAddressText reports whether the string form of an address or of the
-// destination port satisfies c. An unknown address matches only possibly. An
-// IPv4-mapped IPv6 address is tested as written, and for a possible match also
-// in its IPv4 form; see addressInRange.
+// matchAddressText reports whether the string form of a request's IP address or
+// destination port matches the pattern of the clause c. An unknown address
+// matches only if r is possibleMatch. An IPv4-mapped IPv6 address is tested as
+// written. In possibleMatch mode it is also tested in its IPv4 form; see
+// addressInRange.
 func (e *requestEvaluation) matchAddressText(c *AddressText, r matchMode) bool {
 	if also := e.alternateAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true

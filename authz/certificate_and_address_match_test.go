@@ -105,8 +105,10 @@ func TestIPv4MappedAddress(t *testing.T) {
 	}
 }
 
-// TestOrderedLogRuleRequiresCertainMatch verifies that a Log rule in an ordered
-// set must match certainly, because it allows the request like an Allow rule.
+// TestOrderedLogRuleRequiresCertainMatch covers a rule with the Log action in a
+// set built by CompileOrdered. Such a rule allows the request, as an Allow rule
+// does. It must therefore match under every interpretation of an ambiguous
+// attribute, such as a repeated header.
 func TestOrderedLogRuleRequiresCertainMatch(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})

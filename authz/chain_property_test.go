@@ -32,8 +32,8 @@ func (w largeSetGenerator) policies() []Policy {
 	return all
 }
 
-// policySetOrNil returns a random policy set with the given action, or nil in
-// one of three cases.
+// policySetOrNil returns a random policy set with the given action. With a
+// probability of one third, it returns nil instead.
 func (w largeSetGenerator) policySetOrNil(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// A cidrTable finds all address ranges that contain a given address. Like a
-// prefixTable, it is a sorted list in which each range links to the smallest
-// other range that contains it.
+// A cidrTable is a lookup table that finds all of its CIDR ranges that contain
+// a given IP address. It is a sorted list in which each range links to the
+// smallest other range that contains it. A prefixTable has the same structure.
 type cidrTable struct {
 	prefixes      []netip.Prefix
 	parentIndexes []int32 // -1 if no other range contains this one

@@ -98,9 +98,9 @@ const (
 // port < To.
 type DestinationPort struct{ From, To uint32 }
 
-// AddressText tests the string form of an address, such as "10.0.0.1" or
-// "2001:db8::1", against a pattern. See the package documentation for how
-// IPv4-mapped IPv6 addresses are handled.
+// AddressText is a clause that tests the string form of one of the request's IP
+// addresses, such as "10.0.0.1" or "2001:db8::1", against a pattern. See the
+// package documentation for how IPv4-mapped IPv6 addresses are handled.
 type AddressText struct {
 	Of Address
 	// Port selects the decimal port number instead of the IP address. If Port

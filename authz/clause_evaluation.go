@@ -5,9 +5,11 @@ import (
 	"slices"
 )
 
-// A matchMode specifies how a clause is matched against an attribute that has
-// no single value, such as a repeated header. See "Ambiguous attributes" in the
-// package documentation.
+// A matchMode specifies how a clause treats an ambiguous request attribute,
+// such as a repeated header or an unknown address. In certainMatch mode, the
+// clause must match under every interpretation of the attribute. In
+// possibleMatch mode, one matching interpretation is enough. See "Ambiguous
+// attributes" in the package documentation.
 type matchMode uint8
 
 const (
@@ -15,8 +17,9 @@ const (
 	possibleMatch                  // at least one value must satisfy it
 )
 
-// negated returns the match mode to use for the operand of a Not. "Not X"
-// matches certainly only if X does not even match possibly, and vice versa.
+// negated returns the opposite match mode, which is used for the operand of a
+// Not. "Not X" matches under every interpretation of an ambiguous attribute
+// only if X matches under none, and vice versa.
 func (r matchMode) negated() matchMode { return 1 - r }
 
 // A requestEvaluation holds the state for evaluating one request against a
@@ -117,12 +120,14 @@ func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
 	return netip.Addr{}
 }
 
-// alternateAddress returns [Request].AlsoRemoteIP if a clause on the address
-// that selector identifies must test that second address too. Otherwise it
-// returns the zero address. The alternate address is used only where a match
-// causes a denial. It is not used under a negation, because a policy that
-// denies everything except an office's addresses refers to the client, not to
-// the gateway in front of it.
+// alternateAddress returns a second client address, [Request].AlsoRemoteIP,
+// that an address clause has to test in addition to the address chosen by
+// selector. It returns the zero address if the clause has no second address to
+// test.
+//
+// The second address is used only where a match causes a denial. It is not used
+// under a negation: a policy that denies everything except an office's
+// addresses refers to the client, not to the gateway in front of it.
 func (e *requestEvaluation) alternateAddress(selector Address, r matchMode) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
@@ -152,11 +157,14 @@ func parseFilterStateAddress(v string) (netip.Addr, bool) {
 	return withPort.Addr(), err == nil
 }
 
-// addressInRange reports whether addr is in rng under match mode r. An unknown
-// address matches only possibly. The zone of a link-local address is ignored.
-// An IPv4-mapped IPv6 address (::ffff:10.0.0.1) certainly matches only IPv6
-// ranges, as in Envoy. It also possibly matches the ranges of its IPv4 address,
-// because the sender of x-forwarded-for chooses the notation.
+// addressInRange reports whether the IP address addr is in the CIDR range rng.
+// An unknown address matches only if r is possibleMatch. The zone of a
+// link-local address is ignored.
+//
+// In certainMatch mode, an IPv4-mapped IPv6 address (::ffff:10.0.0.1) matches
+// only IPv6 ranges, as in Envoy. In possibleMatch mode it also matches the
+// ranges that contain its IPv4 form, because the sender of x-forwarded-for
+// chooses the notation.
 func addressInRange(addr netip.Addr, rng netip.Prefix, r matchMode) bool {
 	if !addr.IsValid() {
 		return r == possibleMatch
@@ -213,8 +221,9 @@ func (e *requestEvaluation) filterState(key string) (string, bool) {
 	return "", false
 }
 
-// isUnknownIdentity reports whether key is the filter state key for the
-// client's identity and the client could have any identity.
+// isUnknownIdentity reports whether a filter state lookup of key refers to a
+// client identity that is unknown. An unknown identity differs from an absent
+// one in that the client could have any identity.
 func (e *requestEvaluation) isUnknownIdentity(key string) bool {
 	return key == PeerPrincipal && e.policySet.isIdentityUnknown(e.request)
 }

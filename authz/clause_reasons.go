@@ -1,8 +1,8 @@
 package authz
 
-// mismatchReasons explains why the clause c does not have the desired result
-// under match mode r. The argument want is the desired result. The function
-// must be called only if c evaluates to the opposite.
+// mismatchReasons explains why evaluating the clause c for the request, under
+// match mode r, does not return wantMatch. The caller must already know that
+// the evaluation returns the opposite of wantMatch.
 func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
@@ -20,10 +20,11 @@ func (e *requestEvaluation) mismatchReasons(c Clause, r matchMode, wantMatch boo
 	return e.leafReasons(c, !wantMatch)
 }
 
-// mismatchReasonsForParts explains why an And or Or, whose operands are parts,
-// does not have the desired result want. It combines the reasons of the
-// operands that have the opposite result. If oneIsEnough is set, changing any
-// one operand would be sufficient, so the reasons are returned as alternatives.
+// mismatchReasonsForOperands explains why an And or Or clause with the given
+// operands does not evaluate to wantMatch. It combines the reasons of the
+// operands that evaluate to the opposite. The flag oneIsEnough means that
+// changing any one operand would change the result. The reasons are then
+// returned as alternatives.
 func (e *requestEvaluation) mismatchReasonsForOperands(
 	operands []Clause, r matchMode, wantMatch, oneIsEnough bool,
 ) []Reason {
@@ -60,10 +61,10 @@ func (e *requestEvaluation) mismatchReasonsForOperands(
 	return []Reason{{AnyOf: compound}}
 }
 
-// A reasonMerger collects reasons and merges those that have the same attribute
-// and actual value. A policy with ten thousand principals thus yields one
-// reason. To keep that cheap, the expected values are joined only once, at the
-// end.
+// A reasonMerger shortens the explanation of a policy by merging the Reason
+// values that have the same request attribute and the same actual value. For
+// example, a policy with ten thousand principals yields one Reason. To keep
+// merging cheap, the expected values are joined only once, at the end.
 type reasonMerger struct {
 	reasons        []Reason
 	expectedValues [][]string        // expected values of each reason
@@ -132,8 +133,9 @@ func (e *requestEvaluation) reasonsForResult(c Clause, r matchMode, result bool)
 	return all.mergedReasons(" and ", e.maxListedValues)
 }
 
-// leafReasons returns the reason for c, a clause without subclauses. It marks
-// the actual value as ambiguous if the two match modes disagree.
+// leafReasons describes how the request compares with c, a clause without
+// subclauses. It marks the request's value as ambiguous if c has different
+// results in certainMatch and possibleMatch mode.
 func (e *requestEvaluation) leafReasons(c Clause, negated bool) []Reason {
 	x := e.describeLeafClause(c)
 	if negated {

@@ -84,9 +84,10 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// unmatchableRulePenalty is the number of clauses that clausesToChange counts
-// for a rule that can never match. It exceeds the count for any rule that some
-// request can match.
+// unmatchableRulePenalty is the score that clausesToChange gives a rule that
+// can never match. The score of any other rule is the number of its clauses
+// that would have to change, which is always lower. An unmatchable rule thus
+// ranks last in the search for the policy that was closest to matching.
 const unmatchableRulePenalty = 1 << 20
 
 // clausesToChange returns the smallest number of clauses in reasons whose
@@ -141,10 +142,10 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	return x
 }
 
-// selectTopPolicies returns the indexes of up to n policies to explain, in
-// ascending order. The argument first is the index of the first matching
-// policy, or len(policies) if none matches. The result nearest is the index of
-// the policy that was closest to matching, or -1 if a policy matched.
+// selectTopPolicies chooses up to n policies to explain and returns their
+// indexes in ascending order. firstMatchIndex is the index of the first
+// matching policy, or len(policies) if none matches. The result nearest is the
+// index of the policy that was closest to matching, or -1 if a policy matched.
 func (e *requestEvaluation) selectTopPolicies(
 	policies []compiledPolicy, firstMatchIndex, n int,
 ) (top []int, nearest int) {

@@ -115,8 +115,9 @@ one of the following:
 	}
 }
 
-// TestNearestPolicy verifies that the nearest policy is the first one with the
-// fewest failing clauses. An Or counts as its best alternative.
+// TestNearestPolicy verifies which policy an explanation reports as closest to
+// matching a request. It is the first policy with the fewest failing clauses.
+// For an Or, only the alternative with the fewest failing clauses is counted.
 func TestNearestPolicy(t *testing.T) {
 	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
 	for _, row := range []struct {
@@ -177,8 +178,9 @@ func TestExplainTopSelection(t *testing.T) {
 	}
 }
 
-// TestExplanationValues verifies that Values lists each tested attribute once,
-// wherever it appears in a policy.
+// TestExplanationValues verifies that Explanation.Values lists each request
+// attribute that the policies test exactly once, wherever the attribute appears
+// in a policy.
 func TestExplanationValues(t *testing.T) {
 	var paths Or
 	for i := range minIndexedAlternatives {

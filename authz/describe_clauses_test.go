@@ -14,8 +14,8 @@ func policyWithClauses(name string, clauses ...Clause) Policy {
 	return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
 }
 
-// requestWithHeaderLines returns a request with the given lines for the header
-// x-a.
+// requestWithHeaderLines returns a request in which the header x-a occurs once
+// for each of the given values.
 func requestWithHeaderLines(lines ...string) Request {
 	return Request{HTTP: true, Path: "/", Headers: mapHeaders{"x-a": lines}}
 }

@@ -115,9 +115,10 @@
 //
 // # Indexing of large sets
 //
-// The linear evaluator (eval.go) evaluates one policy after another and
-// directly follows the semantics. It is also the fastest for a few policies.
-// With six or more policies, an index selects the policies to evaluate:
+// The linear evaluator (clause_evaluation.go) evaluates one policy after
+// another and directly follows the semantics. It is also the fastest for a few
+// policies. With six or more policies, an index selects the policies to
+// evaluate:
 //
 //   - Keys. From each policy, the indexer extracts conditions that are
 //     necessary for a match and that can be looked up, such as "the path is /a

@@ -17,9 +17,10 @@ import (
 
 const propertyIterations = 20_000
 
-// iterationCount returns n, or a tenth of n with -short. Short mode is meant
-// for the race detector, under which each case costs ten times as much and
-// additional cases on a single goroutine cannot reveal a race.
+// iterationCount returns the number of random cases that a property test runs:
+// n, or a tenth of n with -short. Short mode is meant for the race detector. It
+// makes each case ten times as expensive, and more cases on a single goroutine
+// cannot reveal a race.
 func iterationCount(n uint64) uint64 {
 	if testing.Short() {
 		return n / 10
@@ -276,8 +277,9 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 }
 
 // hasNonAddressIPClause reports whether c contains a FilterStateIP clause on
-// the key "a", which never holds an address. Such a clause is ambiguous even if
-// the generator produces no ambiguous values.
+// the filter state key "a". Generated requests never store an IP address under
+// that key. The result of such a clause is therefore ambiguous, even if the
+// generator produces no other ambiguous values.
 func (w policyGenerator) hasNonAddressIPClause(c Clause) bool {
 	switch c := c.(type) {
 	case And:

@@ -58,10 +58,10 @@ func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined s
 	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
 }
 
-// appendHeaderLine appends the i-th line of a repeated header to b and returns
-// the result. The header's comma-joined value so far is b[from:]. If oneLine is
-// set, empty values and their commas are omitted, as Envoy does for the headers
-// listed by [OneLine].
+// appendHeaderLine appends line, the i-th value of a repeated header, to the
+// header's comma-joined value and returns the extended buffer. The joined value
+// so far is b[joinedStart:]. If oneLine is set, empty values and their commas
+// are omitted, as Envoy does for the headers listed by [OneLine].
 func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {

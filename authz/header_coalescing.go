@@ -20,7 +20,7 @@ var coalescedHeaders = []string{
 }
 
 // OneLine reports whether Envoy joins repeated lines of the named header into
-// one comma-separated line. For such a header, an allow also requires the
-// joined value to match. See "Differences from Envoy" in the package
+// one comma-separated line. For such a header, a policy allows a request only
+// if the joined value matches too. See "Differences from Envoy" in the package
 // documentation.
 func OneLine(name string) bool { return slices.Contains(coalescedHeaders, strings.ToLower(name)) }

@@ -2,9 +2,10 @@ package authz
 
 import "testing"
 
-// TestCoalescedHeaders covers the headers that Envoy joins into one line. It
-// verifies that an individual line, which Envoy never sees, is not sufficient
-// for an allow but is sufficient for a deny.
+// TestCoalescedHeaders covers the repeated headers that Envoy joins into one
+// comma-separated line, so that its policies never see the individual values.
+// It verifies that a match on one individual value is enough for a DENY policy,
+// but not for an ALLOW policy.
 func TestCoalescedHeaders(t *testing.T) {
 	for _, c := range []struct {
 		name           string

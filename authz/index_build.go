@@ -27,8 +27,9 @@ type policySetIndexer struct {
 	// memberConditions[i][j] lists the conditions that are necessary for member
 	// j of indexes[i] to match.
 	memberConditions [][][]indexCondition
-	// attributeSlots maps each of the extractor's attributes to its index in
-	// PolicySet.indexedAttributes, or to -1 if the attribute is not indexed.
+	// indexedAttributePositions maps each of the extractor's attributes to its
+	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
+	// indexed.
 	indexedAttributePositions []int8
 }
 
@@ -92,8 +93,9 @@ func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []ind
 	b.indexes, b.memberConditions = append(b.indexes, x), append(b.memberConditions, all)
 }
 
-// chooseAttributes returns the most frequently tested attributes, up to
-// maxIndexedAttributes, and records their indexes in b.attributeSlots.
+// chooseIndexedAttributes returns the request attributes that the policies test
+// most frequently, up to maxIndexedAttributes. It records the position of each
+// chosen attribute in b.indexedAttributePositions.
 func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 	order := make([]int, len(b.keyExtractor.attributes))
 	for i := range order {
@@ -121,11 +123,13 @@ type indexCandidate struct {
 	usedConditionMask uint32 // bit mask of conditions already split on
 }
 
-// An indexBuilder fills one matchIndex node by node, starting with the largest
-// groups of members. The number of keys that it spends on splitting groups is
-// limited to the total number of keys in all conditions. An index therefore has
-// at most twice as many entries as its members have clauses, regardless of how
-// the members share keys.
+// An indexBuilder builds the lookup tree of one matchIndex node by node. It
+// partitions groups of policies or Or alternatives by the attribute values
+// (keys) that they require, starting with the largest groups.
+//
+// The builder spends at most as many keys on splitting groups as the policies
+// require in total. An index therefore has at most twice as many entries as its
+// policies have clauses, regardless of how they share keys.
 type indexBuilder struct {
 	*matchIndex
 	indexedAttributePositions []int8
@@ -137,9 +141,9 @@ type indexBuilder struct {
 	memberArena               sliceArena[int32]
 }
 
-// An unsplitMemberGroup is a list of index members that the index builder still
-// has to partition by further keys. Several keys can lead to the same list,
-// which is then split only once.
+// An unsplitMemberGroup is a list of policies or Or alternatives that the index
+// builder still has to partition by another request attribute. Several
+// attribute values can lead to the same list, which is then split only once.
 type unsplitMemberGroup struct {
 	entries    []indexEntry
 	candidates []indexCandidate
@@ -190,10 +194,11 @@ func (w *indexBuilder) totalKeys(candidates []indexCandidate) int {
 // capped, so collisions increase above half a million keys.
 func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
-// buildNode returns a node that partitions candidates. Each candidate is filed
-// under the condition whose most frequent key is rarest among the candidates.
-// For example, candidates that share a principal are filed by path, and
-// candidates that share a path are filed by principal.
+// buildNode returns an index node that partitions the candidate policies by the
+// request attribute values that they require. Each candidate is filed under the
+// requirement whose most frequent value is rarest among the candidates. For
+// example, candidates that share a principal are filed by path, and candidates
+// that share a path are filed by principal.
 func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 	w.countKeys(candidates)
 	n := &indexNode{}
@@ -250,8 +255,9 @@ func (w *indexBuilder) buildNode(candidates []indexCandidate) *indexNode {
 	return n
 }
 
-// countKeys resets w.keyCounts and counts the keys of all conditions that the
-// candidates have not been split on yet.
+// countKeys counts how many of the candidate policies require each attribute
+// value, and replaces w.keyCounts with the result. It skips the requirements by
+// which a candidate has already been partitioned.
 func (w *indexBuilder) countKeys(candidates []indexCandidate) {
 	w.keyHashMask = uint32(keyCounterRowSize(w.totalKeys(candidates))) - 1
 	clear(w.keyCounts[:2*(w.keyHashMask+1)])
@@ -278,8 +284,10 @@ func (w *indexBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
 
-// rarestCondition returns the index of the condition under which c should be
-// filed, or -1 if c has no usable condition left.
+// rarestCondition chooses the requirement, such as a path or a principal, under
+// which the policy or Or alternative c is filed in the index. It returns the
+// position of the indexCondition that the fewest other candidates share, or -1
+// if c has no usable one left.
 func (w *indexBuilder) rarestCondition(c indexCandidate) int8 {
 	best, rarest := -1, uint32(0)
 	conditions := w.memberConditions[c.position]
@@ -315,9 +323,9 @@ func firstKeyMatchKind(keys []indexKey) keyMatchKind {
 	return keys[0].matchKind
 }
 
-// maxKeyFrequency returns the estimated number of candidates that share the
-// most frequent of keys. It returns false if any key refers to an attribute
-// that is not indexed.
+// maxKeyFrequency estimates, for each attribute value in keys, how many of the
+// policies being indexed require it, and returns the highest estimate. It
+// returns false if any key refers to a request attribute that is not indexed.
 func (w *indexBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
 		if w.indexedAttributePositions[keys[i].attributeIndex] < 0 {
@@ -338,8 +346,9 @@ func (w *indexBuilder) tableIDOf(k *indexKey) lookupTableID {
 	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
 }
 
-// insertMember adds the index member with the given position to the entry
-// keys[text]. Members must be inserted in ascending order.
+// insertMember adds the policy or Or alternative with the given position to
+// keys[text], the index entry for the attribute value text. Positions must be
+// inserted in ascending order.
 func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, position int32) {
 	to, ok := keys[text]
 	switch {
@@ -356,8 +365,9 @@ func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, pos
 	}
 }
 
-// compactAndQueueGroups compacts the member lists of w.memberGroups[from:] and
-// queues the large groups for splitting. Groups with identical members are
+// compactAndQueueGroups compacts the policy lists of the index groups in
+// w.memberGroups[from:]. It queues the large groups so that they are later
+// partitioned by another request attribute. Groups with identical policies are
 // queued together.
 func (w *indexBuilder) compactAndQueueGroups(from int, candidates []indexCandidate) {
 	same := map[string]int{} // member list to index in pendingGroups
@@ -395,8 +405,9 @@ func candidatesAtPositions(candidates []indexCandidate, positions []int32) []ind
 	return some
 }
 
-// setKeys stores keys in the lookup structure that suits the table's kind of
-// test.
+// setKeys fills the table from keys, which maps attribute values to the
+// policies that require them. It chooses the data structure by the table's kind
+// of comparison: exact, prefix, suffix, CIDR range or port.
 func (t *indexLookupTable) setKeys(keys map[string]indexEntry) {
 	switch t.keyMatchKind {
 	case keyExact, keyExactFold:

@@ -21,10 +21,11 @@ func headerIs(name string, value int) Clause {
 	return &Header{Name: name, Pattern: Exact(fmt.Sprint(value))}
 }
 
-// TestIndexPartitionsByRarestKey verifies that each policy is filed under the
-// condition whose most frequent key is rarest. Each case lists the expected
-// root tables by header name and first policy. Keys are counted by hash, so the
-// cases may need other values if the hash function changes.
+// TestIndexPartitionsByRarestKey verifies that the index files each policy
+// under the tested header whose values are shared by the fewest policies. Each
+// case lists the expected root tables by header name and first policy. Values
+// are counted by hash, so the cases may need other values if the hash function
+// changes.
 func TestIndexPartitionsByRarestKey(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
@@ -83,9 +84,9 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 	}
 }
 
-// TestLargeGroupsAreSplit verifies that up to six policies under one key are
-// evaluated linearly, and that larger groups are split by their other
-// conditions.
+// TestLargeGroupsAreSplit covers indexed policies that all require the same
+// attribute value. It verifies that up to six of them are evaluated one by one,
+// and that a larger group is partitioned by another attribute.
 func TestLargeGroupsAreSplit(t *testing.T) {
 	tried := &FilterStateIs{"k", Contains("never")} // reads filter state on each evaluation
 	for size, want := range map[int]int{6: 6, 7: 1} {

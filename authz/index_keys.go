@@ -29,9 +29,10 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// An indexCondition is a list of index keys extracted from a clause. A request
-// that matches the clause has at least one of the keys. A condition without
-// keys means that the clause never matches.
+// An indexCondition is a requirement of a clause in a form that a policy index
+// can look up, such as "the method is GET or HEAD". It lists keys, which are
+// attribute values. A request can match the clause only if it has at least one
+// of them. A condition without keys means that the clause never matches.
 type indexCondition struct {
 	keys           []indexKey
 	attributeIndex int32 // common to all keys, or mixedAttributes
@@ -39,15 +40,17 @@ type indexCondition struct {
 
 const mixedAttributes = -1
 
-// maxConditionsPerClause limits the number of index conditions extracted from
-// one clause, because an And of Ors can be arbitrarily long. Thirty-two
-// conditions fit in indexCandidate.usedConditionMask. istiod generates at most
-// one condition per field of a rule.
+// maxConditionsPerClause limits how many lookup requirements (indexCondition
+// values) the policy index derives from one clause, because an And of Ors can
+// be arbitrarily long. The limit of 32 is the number of bits in
+// indexCandidate.usedConditionMask. istiod generates at most one requirement
+// per field of a rule.
 const maxConditionsPerClause = 32
 
-// An indexKeyExtractor extracts index conditions from clauses. It allocates
-// keys and conditions from two arenas, which are discarded once the index is
-// built.
+// An indexKeyExtractor determines the attribute values, such as paths or
+// principals, that a request must have to match a clause. A policy index uses
+// these values as its lookup keys. The extractor allocates its results from two
+// arenas, which are discarded once the index is built.
 type indexKeyExtractor struct {
 	attributes       []indexedAttribute
 	attributeIndexes map[attributeID]uint16
@@ -99,9 +102,10 @@ func newCondition(keys []indexKey) indexCondition {
 	return indexCondition{keys, attr}
 }
 
-// extractConditions returns conditions that are each necessary for c to match,
-// in either match mode. An empty result means that c has no requirement that an
-// index can look up.
+// extractConditions returns the requirements that a request must meet to match
+// the clause c and that a policy index can look up, such as an exact path. Each
+// requirement is necessary in both match modes. The result is empty if c has no
+// such requirement.
 //
 // Both match modes can share the same keys, because attributeCache.valuesOf
 // returns all values that can satisfy a clause in the given mode. Clauses under
@@ -164,8 +168,9 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 	return nil
 }
 
-// extractAnd returns the index conditions for an And whose operands are parts.
-// A condition that is necessary for any operand is necessary for the whole And.
+// conditionsForAnd returns the attribute values that a request must have to
+// match an And clause with the given operands, for use as lookup keys in a
+// policy index. A requirement of any operand is a requirement of the whole And.
 func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 	var all []indexCondition
 	for _, part := range parts {
@@ -179,11 +184,13 @@ func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 	return all[:min(len(all), maxConditionsPerClause)]
 }
 
-// extractOr returns the conditions for an Or of n alternatives, where part(i)
-// returns the conditions of alternative i. The union of one condition from each
-// alternative is necessary for the whole. The result has one such union for
-// each attribute that every alternative constrains. For example, "GET /a or
-// POST /b" can be looked up both by method and by path.
+// conditionsForOr returns the attribute values that a request must have to
+// match an Or clause with n alternatives, for use as lookup keys in a policy
+// index. The call part(i) returns the requirements of alternative i.
+//
+// The result has one condition for each attribute that every alternative
+// constrains. That condition is the union of the alternatives' values. For
+// example, "GET /a or POST /b" can be looked up both by method and by path.
 func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
 		return x.singleCondition(nil)
@@ -223,10 +230,15 @@ func hasConditionOn(conditions []indexCondition, attr int32) bool {
 	return false
 }
 
-// unionOfConditions merges the most selective condition of each part into one
-// condition. It considers only conditions on the attribute attr, or all
-// conditions if attr is mixedAttributes. A part that never matches contributes
-// no keys. union returns false if some part has no suitable condition.
+// unionOfConditions returns a lookup requirement that holds for a whole Or
+// clause. Each element of the slice parts lists the requirements of one
+// alternative, and the result is the union of the most selective requirement of
+// each.
+//
+// Only requirements on the attribute attr are considered, or all of them if
+// attr is mixedAttributes. An alternative that never matches contributes no
+// keys. The second result is false if some alternative has no suitable
+// requirement.
 func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
 	chosen := make([]*indexCondition, len(parts))
 	n := 0
@@ -286,8 +298,10 @@ func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 	return worst
 }
 
-// singleKeyCondition returns one condition with a single key for attribute a.
-// It returns nil if a is new and the extractor already has too many attributes.
+// singleKeyCondition returns the lookup requirement that the request attribute
+// a matches the string text, using the given kind of comparison. It returns nil
+// if the extractor has not seen a before and already tracks too many
+// attributes.
 func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	id := attributeID{a.kind, a.address, a.name}
 	n, ok := x.attributeIndexes[id]
@@ -342,9 +356,9 @@ func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern)
 	return nil
 }
 
-// affixCondition is like singleKeyCondition for a prefix or suffix test. It
-// returns no condition if text is empty, because every value has the empty
-// prefix and suffix.
+// affixCondition returns the lookup requirement that the request attribute a
+// starts or ends with the string text. It returns no requirement if text is
+// empty, because every value has the empty prefix and suffix.
 func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
 	if text == "" {
 		return nil
@@ -352,9 +366,11 @@ func (x *indexKeyExtractor) affixCondition(a indexedAttribute, test keyMatchKind
 	return x.singleKeyCondition(a, test, text)
 }
 
-// extractGlob returns conditions for the prefix and suffix of g, and for the
-// namespace and service account that g requires in an identity. istiod matches
-// these with .*/ns/shop/.* and spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?.
+// conditionsForGlob returns the lookup requirements that the request attribute
+// a must meet to match the wildcard pattern g. They are the prefix and suffix
+// of g, and the namespace and service account that g requires in a SPIFFE
+// identity. istiod matches those with .*/ns/shop/.* and
+// spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?.
 //
 // Namespace and service account keys are extracted only for filter state, whose
 // values are taken from certificates. A path is controlled by the client and
@@ -408,10 +424,11 @@ func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexConditi
 	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
-// extractValueTest returns the conditions for t, a test on the metadata value
-// that m selects. The attribute's values are a string or the strings of a
-// top-level list, so a test on an element of a nested list yields no key. The
-// argument top is false once t is inside a list test.
+// conditionsForValueTest returns the strings that the metadata value selected
+// by m must have to pass the test t, for use as lookup keys in a policy index.
+// The index sees only a string value or the strings of a top-level list, so a
+// test on an element of a nested list yields no key. topLevel is false if t is
+// inside a list test.
 func (x *indexKeyExtractor) conditionsForValueTest(m *MetadataIs, t ValueTest, topLevel bool) []indexCondition {
 	switch t := t.(type) {
 	case *ValueString:

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// formatConditions returns the index conditions extracted from c as a string.
-// Conditions are separated by "; ", and the keys of one condition by " or ".
+// formatConditions returns a string that lists the attribute values under which
+// a policy index would file the clause c. Independent requirements are
+// separated by "; ", and the alternative values of one requirement by " or ".
 func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
 	c, err := simplifyClause(c)
@@ -52,9 +53,10 @@ func formatConditions(t *testing.T, c Clause) string {
 	return strings.Join(all, "; ")
 }
 
-// TestKeyExtraction verifies the index conditions that are extracted from each
-// kind of clause. In the expected strings, "~" marks a case-insensitive test.
-// An empty string means that the clause is evaluated for every request.
+// TestKeyExtraction verifies, for each type of clause, the attribute values
+// under which a policy index files the clause. In the expected strings, "~"
+// marks a case-insensitive comparison. An empty string means that the clause
+// cannot be indexed and is evaluated for every request.
 func TestKeyExtraction(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
@@ -175,8 +177,9 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 }
 
-// TestTooManyAttributesForKeys verifies that new attributes stop yielding keys
-// well before the 16-bit attribute number in a key can overflow.
+// TestTooManyAttributesForKeys verifies that the policy index stops accepting
+// new request attributes well before the 16-bit attribute number in an indexKey
+// can overflow.
 func TestTooManyAttributesForKeys(t *testing.T) {
 	x := newIndexKeyExtractor()
 	x.attributes, x.keysPerAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)

@@ -98,11 +98,11 @@ func (c *attributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// valuesOf returns the request's values of the attribute numbered id, which an
-// index search looks up under match mode r. If a clause on the attribute
-// matches the request, it matches at least one of the returned values. For a
-// repeated header that must match certainly, every line has to match, so the
-// first line is sufficient.
+// valuesOf returns the values that the request has for the indexed attribute
+// number id, such as all lines of a header. The policy index looks up each of
+// them. If a clause on the attribute matches the request under match mode r, it
+// matches at least one returned value. In certainMatch mode every line of a
+// repeated header has to match, so the first line is sufficient.
 func (c *attributeCache) valuesOf(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
@@ -173,8 +173,9 @@ func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
 	v.allValues, v.cardinality = slices.Compact(all), multipleValues
 }
 
-// collectHeaderLines stores in v each line of the named header and the
-// comma-joined lines. These are the values that a possible match tests.
+// collectHeaderLines stores in v each value of the named request header, and
+// also all values joined by commas. In possibleMatch mode, a clause matches if
+// any of these strings does.
 func (c *attributeCache) collectHeaderLines(v *attributeValues, e *requestEvaluation, name string) {
 	start := len(c.valueBuffer)
 	lines, joined := e.repeatedHeaderLines(name)

@@ -23,9 +23,10 @@ type indexNode struct {
 	unindexedMembers []int32 // members without a usable key, in order
 }
 
-// An indexLookupTable maps keys, such as exact paths, to the indexed policies
-// or alternatives that require them. All keys of a table have the same
-// attribute and the same kind of comparison.
+// An indexLookupTable is a table of a policy index. It maps values of one
+// request attribute, such as exact paths, to the policies or Or alternatives
+// that require those values. All keys of a table use the same kind of
+// comparison, such as exact or prefix.
 type indexLookupTable struct {
 	attributeIndex      uint8 // index into PolicySet.indexedAttributes
 	keyMatchKind        keyMatchKind
@@ -40,15 +41,15 @@ type indexLookupTable struct {
 	ports      map[uint16]indexEntry // for keyPort
 }
 
-// An indexEntry identifies the members of a matchIndex (policies or
-// alternatives) that require one key. A non-negative entry is the position of a
-// single member. A negative entry e refers to the group at
-// matchIndex.memberGroups[^e].
+// An indexEntry is the result of looking up one attribute value in a policy
+// index. It identifies the policies or Or alternatives that require the value.
+// A non-negative entry is the position of a single policy or alternative. A
+// negative entry e refers to the group at matchIndex.memberGroups[^e].
 type indexEntry int32
 
-// An indexMemberGroup holds the indexed policies or alternatives that require
-// the same key. A small group is a plain list, and a large group is partitioned
-// again by a child node.
+// An indexMemberGroup holds the policies or Or alternatives that require the
+// same attribute value, such as the same path. A small group is a plain list. A
+// large group is partitioned again by a child node of the index.
 type indexMemberGroup struct {
 	firstMemberPosition int32
 	memberPositions     []int32 // in ascending order
@@ -59,14 +60,14 @@ type indexMemberGroup struct {
 // key. The longest host name has 253 bytes.
 const maxFoldedKeyLength = 256
 
-// firstMatch returns the position of the first member that matches, or the
-// number of members if none does.
+// firstMatch returns the position of the first indexed policy or Or alternative
+// that matches the request. If none matches, it returns their total number.
 //
 // Multiple values of one attribute, such as the lines of a header, can lead to
-// the same members repeatedly, and the effect multiplies across attributes. A
+// the same policies repeatedly, and the effect multiplies across attributes. A
 // client must not be able to make the index slower than a linear scan.
 // Therefore, once the search has cost twice as much as a linear scan,
-// firstMatch falls back to evaluating all members in order.
+// firstMatch falls back to evaluating all policies or alternatives in order.
 func (x *matchIndex) firstMatch(e *requestEvaluation, r matchMode) int32 {
 	end := int32(max(len(x.policies), len(x.alternatives)))
 	outer := e.remainingSearchSteps
@@ -199,9 +200,10 @@ func (x *matchIndex) searchValue(
 	return bestPosition
 }
 
-// searchAddress searches t, a table of address ranges, for a matching policy or
-// alternative before bestPosition. An unknown address possibly matches every
-// range.
+// searchAddress looks up the request's IP address in t, a table of CIDR ranges.
+// It returns the position of the earliest matching policy or Or alternative, or
+// bestPosition if none precedes that position. In possibleMatch mode, an
+// unknown address matches every range.
 func (x *matchIndex) searchAddress(e *requestEvaluation, t *indexLookupTable, bestPosition int32, r matchMode) int32 {
 	of := e.attributeCache.attributes[t.attributeIndex].address
 	if addr := e.requestAddress(of); addr.IsValid() {
@@ -232,8 +234,10 @@ func (x *matchIndex) searchRanges(
 	return bestPosition
 }
 
-// searchPort searches t, a table of ports, for a matching policy or alternative
-// before bestPosition. An unknown destination possibly matches every port.
+// searchPort looks up the request's destination port in the table t. It returns
+// the position of the earliest matching policy or Or alternative, or
+// bestPosition if none precedes that position. In possibleMatch mode, an
+// unknown destination matches every port.
 func (x *matchIndex) searchPort(e *requestEvaluation, t *indexLookupTable, bestPosition int32, r matchMode) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.ports[e.request.Destination.Port()]; ok {

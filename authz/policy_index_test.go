@@ -16,8 +16,8 @@ import (
 // sets and requests.
 
 // A largeSetGenerator generates random policy sets that are large enough to be
-// indexed. It uses a small, Istio-like vocabulary, so that many policies share
-// keys.
+// indexed. It draws from a small pool of Istio-like identities, paths and
+// hosts, so that many policies test the same values.
 type largeSetGenerator struct{ policyGenerator }
 
 var (

@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A policySetWorkload describes a kind of large policy set by the attributes
-// that its policies share and those in which they differ. Most workloads are
-// the worst case for some simpler index design.
+// A policySetWorkload is a recipe for a large policy set and a request, used to
+// test and benchmark the policy index. Workloads differ in which request
+// attributes their policies share. Most of them are the worst case for some
+// simpler index design.
 type policySetWorkload struct {
 	name   string
 	action authz.Action

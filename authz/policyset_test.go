@@ -165,8 +165,8 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 	}
 }
 
-// TestUnknownClauseFailsClosed verifies that an unknown clause type that
-// reaches the evaluator matches no allow and matches every deny.
+// TestUnknownClauseFailsClosed verifies that a clause of an unknown type never
+// matches in an ALLOW policy and always matches in a DENY policy.
 func TestUnknownClauseFailsClosed(t *testing.T) {
 	e := newTestEvaluation(requestWithHeaders())
 	for _, c := range []Clause{foreignClause{}, claimClause(foreignTest{})} {

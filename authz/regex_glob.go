@@ -6,11 +6,12 @@ import (
 	"strings"
 )
 
-// A glob is a sequence of literals separated by gaps. A string matches if it
-// starts with the first literal, ends with the last, and contains the remaining
-// literals in order. It is the compiled form of a regular expression such as
-// .*/ns/shop/.* that needs no automaton. Positions and gap lengths are in
-// bytes, because expressions match bytes.
+// A glob is a wildcard pattern: a sequence of literal strings separated by gaps
+// that match arbitrary text. A string matches if it starts with the first
+// literal, ends with the last, and contains the remaining literals in order.
+// Simple regular expressions such as .*/ns/shop/.* are compiled to globs, which
+// need no automaton. Positions and gap lengths are in bytes, because
+// expressions match bytes.
 type glob struct {
 	literals []string
 	// minGapLengths[i] is the minimum number of bytes between literals[i] and
@@ -71,7 +72,8 @@ func regexToGlobs(expr string) ([]glob, bool) {
 	return globs, true
 }
 
-// A globToken is either a literal or a gap of at least minLength characters.
+// A globToken is one element of a wildcard pattern. It is either a literal
+// string or a gap that matches at least minLength arbitrary characters.
 type globToken struct {
 	literal   string
 	isGap     bool

@@ -93,8 +93,9 @@ func TestMaxLengthRegex(t *testing.T) {
 	}
 }
 
-// TestGlobCountLimit verifies that an expression with up to eight alternatives
-// is compiled to globs, whichever constructs produce the alternatives.
+// TestGlobCountLimit verifies that a regular expression with up to eight
+// alternatives is compiled to plain wildcard patterns (globs), whichever regex
+// constructs produce the alternatives.
 func TestGlobCountLimit(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
@@ -112,9 +113,10 @@ func TestGlobCountLimit(t *testing.T) {
 	}
 }
 
-// TestGlobStructure verifies that adjacent gaps and adjacent literals are
-// merged, and that literals separated by single .* wildcards are converted
-// without the regexp parser.
+// TestGlobStructure verifies the wildcard pattern (glob) that a regular
+// expression is compiled to. Adjacent wildcards and adjacent literals must be
+// merged. Literals separated by single .* wildcards must be converted without
+// the regexp parser.
 func TestGlobStructure(t *testing.T) {
 	for _, c := range []struct {
 		expr  string

@@ -84,9 +84,10 @@ func equalUnescaped(a, b string) bool {
 	return errA == nil && errB == nil && textA == textB
 }
 
-// matchPath reports whether the function test accepts the request path, without
-// query and fragment, under match mode r. An unknown path counts as a possible
-// match for every test.
+// matchPath reports whether the predicate accepts returns true for the request
+// path without its query and fragment. The match mode r determines how an
+// ambiguous path is treated. In possibleMatch mode, an unknown path always
+// matches.
 func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.state {
@@ -99,9 +100,10 @@ func (e *requestEvaluation) matchPath(r matchMode, accepts func(path string) boo
 	return r == possibleMatch && p.state == pathUnknown
 }
 
-// matchPathWithQuery reports whether the function test accepts the request
-// path, including its query, under match mode r. An unknown path counts as a
-// possible match for every test.
+// matchPathWithQuery reports whether the predicate accepts returns true for the
+// request path including its query. The match mode r determines how an
+// ambiguous path is treated. In possibleMatch mode, an unknown path always
+// matches.
 func (e *requestEvaluation) matchPathWithQuery(r matchMode, accepts func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.state {

@@ -40,8 +40,8 @@ func (r *Request) SetIdentity(identity string) error {
 	return err
 }
 
-// isSPIFFEID reports whether id is a SPIFFE ID with a trust domain and a path,
-// and contains nothing that could be interpreted in two ways.
+// isSPIFFEID reports whether id is a well-formed, unambiguous SPIFFE ID with a
+// trust domain and a path, such as spiffe://cluster.local/ns/shop/sa/web.
 func isSPIFFEID(id string) bool {
 	u, err := url.Parse(id)
 	if err != nil || !strings.HasPrefix(id, spiffeScheme) || strings.ContainsAny(id, "%?#@ ") {
@@ -108,8 +108,9 @@ func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 	return r.Peer != nil && (s.usePeerIdentity || r.FilterState == nil)
 }
 
-// isIdentityUnknown reports whether the client of r could have any identity if
-// the filter state has no [PeerPrincipal].
+// isIdentityUnknown reports whether policies must assume that the client of r
+// could have any identity, as opposed to having none. The result matters only
+// if the request's filter state has no [PeerPrincipal].
 func (s *PolicySet) isIdentityUnknown(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown

@@ -28,10 +28,9 @@ type Why struct {
 // useful in a log line.
 const maxListedAlternatives = 3
 
-// Why returns a short explanation of the decision for r, examining at most the
-// given number of clauses. It stops at the first policy that exceeds this
-// budget, and the Looked field of the result reports how many policies it
-// examined.
+// Why returns a short explanation of the decision for r. It examines at most
+// maxClauses policy clauses, and stops at the first policy that would exceed
+// this limit. The field Why.Looked reports how many policies it examined.
 //
 // Unlike [PolicySet.Explain], Why has a cost limit that neither the policies
 // nor the request can raise. It evaluates each examined clause once or twice,

@@ -65,9 +65,10 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 	}
 }
 
-// TestReasonFormatting verifies that a reason distinguishes a boolean from an
-// expected string, and that an Or with one alternative is reported as a plain
-// list.
+// TestReasonFormatting verifies the text of the reasons in a policy
+// explanation. The text must distinguish a boolean value from an expected
+// string, and must present an Or with one alternative as a plain list of
+// reasons.
 func TestReasonFormatting(t *testing.T) {
 	claim := func(v ValueTest) Clause { return &MetadataIs{Filter: "f", Path: []string{"k"}, Value: v} }
 	text := func(s string) ValueTest { return &ValueString{Exact(s)} }
@@ -110,8 +111,9 @@ func TestReasonFormatting(t *testing.T) {
 	}
 }
 
-// TestWhyRespectsClauseBudget verifies that Why examines a policy only if all
-// of its clauses, at any depth, fit in the remaining budget.
+// TestWhyRespectsClauseBudget verifies that PolicySet.Why keeps to its limit on
+// the number of examined clauses. It examines a policy only if all of the
+// policy's clauses, at any depth, fit in the remainder of the limit.
 func TestWhyRespectsClauseBudget(t *testing.T) {
 	many := anyHeaderIsOne(minIndexedAlternatives)
 	for name, c := range map[string]struct {
@@ -157,8 +159,10 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 	}
 }
 
-// TestWhyAbbreviatesAlternatives verifies that Why lists three alternatives, or
-// four instead of "1 more", and that Explain lists all of them.
+// TestWhyAbbreviatesAlternatives verifies that PolicySet.Why shortens a long
+// list of expected values to three and a count of the rest. A list of four is
+// printed in full, instead of ending in "1 more". PolicySet.Explain lists all
+// values.
 func TestWhyAbbreviatesAlternatives(t *testing.T) {
 	for n, want := range map[int]string{
 		2: `"0" or "1"`,

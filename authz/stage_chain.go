@@ -6,7 +6,9 @@ import (
 	"strings"
 )
 
-// A Stage is one authorization filter of a [Chain].
+// A Stage is one step of a [Chain] and corresponds to one Envoy authorization
+// filter. It holds the policies that the filter enforces and the shadow
+// policies whose decision it only reports.
 type Stage struct {
 	// Shadow holds policies whose decision is reported but not enforced. It is
 	// evaluated before Enforced. It may be nil.
@@ -27,9 +29,9 @@ type Stage struct {
 // safe for concurrent use.
 type Chain []Stage
 
-// Current returns c. It lets a fixed Chain serve as the policy source for
-// packages httpauthz and grpcauthz, which also accept a file watcher whose
-// chain changes.
+// Current returns c itself. Packages httpauthz and grpcauthz call Current to
+// get the policies to enforce. The method lets you pass them a fixed Chain
+// instead of a file watcher whose chain changes.
 func (c Chain) Current() Chain { return c }
 
 // A Verdict is the result of evaluating a [Chain] for a request. The zero
@@ -134,7 +136,9 @@ type StageExplanation struct {
 func (c Chain) Explain(r *Request) ChainExplanation { return c.ExplainTop(r, math.MaxInt) }
 
 // ExplainTop is like [Chain.Explain], but explains at most n policies of each
-// set. It selects them as [PolicySet.ExplainTop] does.
+// policy set in the chain. It selects the deciding policy first, then the other
+// matching policies, then the policies that were closest to matching; see
+// [PolicySet.ExplainTop].
 func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 	x := ChainExplanation{Verdict: Verdict{Decision: Decision{Allowed: true}, Stage: -1}}
 	reached := true

@@ -62,9 +62,12 @@ func Regex(expr string) (Pattern, error) {
 }
 
 // AddressIn returns a pattern that matches the string form of an IP address in
-// one of the given ranges. Whether ::ffff:10.0.0.1 equals 10.0.0.1 depends on
-// the consumer of the string. Such an address therefore matches certainly only
-// if it is in a range as written, and possibly also if its IPv4 form is.
+// one of the given ranges.
+//
+// An IPv4-mapped address such as ::ffff:10.0.0.1 is ambiguous, because only
+// some consumers treat it as 10.0.0.1. It is a certain match, as needed to
+// allow a request, only if it is in a range as written. It is a possible match,
+// which is enough to deny a request, if its IPv4 form is in a range.
 func AddressIn(ranges ...netip.Prefix) Pattern {
 	return Pattern{matchOp: opAddress, text: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
 }

@@ -69,7 +69,8 @@ func (t *Template) Match(path string) bool {
 // String returns the template as written.
 func (t *Template) String() string { return t.text }
 
-// segmentLen returns the length of the longest prefix of s that "*" can match.
+// segmentLen returns the length of the path segment at the start of s. The
+// segment ends at the first byte that the template wildcard "*" cannot match.
 func segmentLen(s string) int {
 	for i := range len(s) {
 		if !isSegmentByte(s[i]) {
@@ -141,8 +142,9 @@ func ParseTemplate(text string) (Template, error) {
 	return newTemplate(text, parts)
 }
 
-// newTemplate builds a Template from parts, splitting them into those matched
-// from the start of the path and a literal suffix.
+// newTemplate builds the Template for the source string text from its parsed
+// literals and wildcards. It splits them into those that are matched from the
+// start of a path and a literal suffix.
 func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = mergeAdjacentLiterals(parts)

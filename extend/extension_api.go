@@ -69,10 +69,10 @@ func (e Extension) WithCollectors(collectors ...prometheus.Collector) Extension 
 // [Extension.WithCollectors].
 func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.collectors) }
 
-// New creates an instance of the filter for one use in the configuration.
-// config is the WasmPlugin's pluginConfig as JSON, or empty if there is none.
-// New returns an error if config is invalid. It is meant to be called by the
-// proxy and by package extendtest.
+// New creates an instance of the filter for one WasmPlugin. The argument config
+// is the WasmPlugin's pluginConfig as JSON, or empty if there is none. New
+// returns an error if that JSON is invalid for the filter. It is meant to be
+// called by the proxy and by package extendtest.
 func (e Extension) New(config []byte) (*Instance, error) { return e.newInstance(config) }
 
 // An Instance is an [Extension] that has been configured by one WasmPlugin.
@@ -155,8 +155,10 @@ func Middleware[C any](name string, configure func(C) func(http.Handler) http.Ha
 }
 
 // Filter returns an extension that sees only request and response headers,
-// which is the cheapest kind of filter. name and configure are used as in
-// [Middleware].
+// which is the cheapest kind of filter. WasmPlugins refer to it by the given
+// name. The function configure is called once for each WasmPlugin, with the
+// decoded pluginConfig, and returns the filter's callbacks. See [Middleware]
+// for the rules on names and configuration errors.
 func Filter[C any](name string, configure func(C) Hooks) Extension {
 	return newExtension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
 }
@@ -218,8 +220,8 @@ type Message interface {
 // it, and later releases may add methods.
 type Request struct{ Exchange }
 
-// Exchange provides access to a request and to the proxy's information about
-// it. Extensions should call its methods but not implement it, because later
+// Exchange gives an extension access to an HTTP request, its client and its
+// route. Extensions should call its methods but not implement it, because later
 // releases may add methods.
 type Exchange interface {
 	Message
@@ -255,11 +257,10 @@ type Response struct {
 // http.Request's context. Extensions should call [Of] instead of using it.
 type ContextKey struct{}
 
-// Of returns the proxy's [Request] for an http.Request that was passed to a
-// middleware. It finds the Request through r's context, and returns nil if r
-// did not originate in the proxy. A middleware should make its changes to the
-// http.Request instead of the result. The result must not be used after the
-// middleware has returned.
+// Of returns the proxy's [Request] for the http.Request r that a middleware
+// received. It returns nil if the context of r did not originate in the proxy.
+// To modify the request, a middleware should change r rather than the returned
+// Request. The Request must not be used after the middleware has returned.
 func Of(r *http.Request) *Request {
 	q, _ := r.Context().Value(ContextKey{}).(*Request)
 	return q

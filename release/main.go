@@ -37,7 +37,8 @@ func main() {
 	}
 }
 
-// A release holds the settings of one run of the command.
+// A release holds the settings for building one gowaypoint release: its
+// version, platforms and directories.
 type release struct {
 	checkoutDir string
 	outDir      string

@@ -8,9 +8,9 @@ import "google.golang.org/protobuf/types/known/structpb"
 // and reason. Envoy has no such namespace.
 const AuthzNamespace = "authz"
 
-// A Verdict is the decision of a policy that matches, or of a set of policies
-// of which none matches. It is created when the policies are compiled and is
-// immutable.
+// A Verdict is an authorization decision, with the policy and rule that made it
+// or the fact that no policy matched. Verdicts are created when the policies
+// are compiled and are immutable.
 type Verdict struct {
 	// Policy is the matching AuthorizationPolicy, as "namespace/name". If the
 	// policy's name in the xDS configuration is not in istiod's format, Policy
@@ -107,12 +107,13 @@ func (a *Authz) Struct() *structpb.Struct {
 	return s
 }
 
-// Details is a bit set of the [Record] data that is too expensive to collect
-// for every request. The data is collected only if a log format or a span that
-// will be exported requires it.
+// Details is a bit set that selects optional [Record] data, such as the
+// explanation of an authorization decision. That data is too expensive to
+// collect for every request. It is collected only if a log format or an
+// exported span requires it.
 type Details uint8
 
-// The bits of a Details set.
+// These bits select the optional data in a [Details] set.
 const (
 	// WantReasons requests Authz.Detail for allowed requests too.
 	WantReasons Details = 1 << iota

@@ -35,8 +35,9 @@ func failureStruct(f *failures.Failure) *structpb.Struct {
 	return s
 }
 
-// hasBuiltinNamespace reports whether namespace is [AuthzNamespace] or
-// [FailureNamespace], which the proxy fills itself, and r has data for it.
+// hasBuiltinNamespace reports whether r has dynamic metadata that the proxy
+// itself provides under the given namespace. Only [AuthzNamespace] and
+// [FailureNamespace] are provided by the proxy.
 func (r *Record) hasBuiltinNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// HeaderLines is a [Headers] that also supports iteration. It is a separate
-// interface because only callers that need header sizes or all header names use
-// it.
+// HeaderLines is a header block that can be iterated over, in addition to the
+// lookups of [Headers]. It is a separate interface because only callers that
+// need header sizes or all header names use it.
 type HeaderLines interface {
 	Headers
 	// Lines calls yield for each header line, including pseudo-headers, until
@@ -142,8 +142,8 @@ const (
 const GRPCStatsKey = "envoy.filters.http.grpc_stats"
 
 // StateText returns the filter state object with the given key as a string, and
-// reports whether the object exists. The peer and local principals are read
-// from the record's own fields, where a filter has stored them.
+// reports whether the object exists. For the keys of the peer and local
+// principals, it reads r.PeerPrincipal and r.LocalPrincipal.
 func (r *Record) StateText(key string) (string, bool) {
 	switch {
 	case key == peerPrincipalKey && r.PeerPrincipal != "":

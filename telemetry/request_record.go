@@ -90,8 +90,8 @@ func GRPC(code uint32) GRPCStatus { return GRPCStatus(code) + 1 }
 // malformed.
 func (s GRPCStatus) Code() (code int, ok bool) { return int(s) - 1, s > 0 }
 
-// Millis is an optional duration. The zero value is absent. Logs print the
-// duration in whole milliseconds, as Envoy does.
+// Millis is a duration that may be absent, as its zero value is. Access logs
+// print the duration in whole milliseconds, as Envoy does.
 type Millis struct {
 	d  time.Duration
 	ok bool

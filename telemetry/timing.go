@@ -21,9 +21,9 @@ func (m RelativeTime) SinceStart() Millis { return m.After(startMoment) }
 // the start.
 func (m RelativeTime) Offset() time.Duration { return time.Duration(m - startMoment) }
 
-// After returns the time that elapsed between the given earlier moment and m.
-// The result is absent if either moment is unknown or if m is the earlier of
-// the two.
+// After returns m minus since, the time that elapsed between two events of a
+// request. The result is absent if either time is unknown or if the difference
+// would be negative.
 func (m RelativeTime) After(since RelativeTime) Millis {
 	if m == 0 || since == 0 || m < since {
 		return Millis{}
@@ -108,9 +108,10 @@ func (r *Record) Hops(yield func(Hop) bool) {
 	}
 }
 
-// namedMoments lists the time points that %COMMON_DURATION% accepts. In
-// addition to Envoy's names it has some that Envoy lacks. Envoy accepts those
-// too, because it treats any other name as a time point that a filter may set.
+// namedMoments lists the request events, such as DS_RX_BEG, between which the
+// access log operator %COMMON_DURATION% can measure. Some of the names are
+// specific to gowaypoint. Envoy accepts those too, because it treats an unknown
+// name as a time point that a filter may set.
 var namedMoments = []struct {
 	name string
 	get  func(*Timing) RelativeTime

@@ -23,14 +23,15 @@ import (
 // CompiledConfig returns the active configuration.
 func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
 
-// Report returns the unsupported-configuration report for the active
-// configuration.
+// SupportReport returns the report that lists the unsupported settings in the
+// active configuration.
 func (s *Server) SupportReport() *config.Report { return s.configUpdater.Report() }
 
-// Problems returns the list of current problems of the waypoint itself.
+// Problems returns the list of current operational problems of the proxy, as
+// opposed to failures of individual requests.
 func (s *Server) Problems() *problems.List { return s.problems }
 
-// Failures returns the log of failed requests and TCP sessions, with their
+// FailureLog returns the log of failed requests and TCP sessions, with their
 // causes.
 func (s *Server) FailureLog() *diagnosis.Log { return s.telemetry.failureLog }
 
@@ -47,7 +48,8 @@ func (s *Server) XDS() *xdsclient.Client { return s.xds }
 // ReopenLogs reopens the access log files. Call it after log rotation.
 func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
-// Tap returns the tap that publishes completed requests to its subscribers.
+// Tap returns the live feed of completed requests, to which admin clients can
+// subscribe.
 func (s *Server) Tap() *tap.Tap { return &s.telemetry.tap }
 
 // Registry returns the metrics registry.
@@ -56,10 +58,10 @@ func (s *Server) Registry() *metrics.Registry { return s.telemetry.registry }
 // Node returns the xDS node that identifies this proxy to istiod.
 func (s *Server) Node() *corev3.Node { return s.cfg.Node }
 
-// Started returns the time at which the server was created.
+// StartTime returns the time at which the server was created.
 func (s *Server) StartTime() time.Time { return s.startTime }
 
-// Workloads returns the number of workloads received through workload
+// WorkloadCount returns the number of workloads received through workload
 // discovery.
 func (s *Server) WorkloadCount() int { return s.peerResolver.workloadTable.Len() }
 
@@ -67,8 +69,8 @@ func (s *Server) WorkloadCount() int { return s.peerResolver.workloadTable.Len()
 // configuration are bound.
 func (s *Server) ListenAddrs() []net.Addr { return s.tunnelServer.Addresses() }
 
-// Connections returns the total number of HBONE connections accepted and the
-// number that are currently open.
+// ConnectionCounts returns the total number of HBONE connections accepted and
+// the number that are currently open.
 func (s *Server) ConnectionCounts() (accepted uint64, open int64) {
 	for _, a := range s.tunnelServer.Acceptors() {
 		accepted, open = accepted+a.Stats.Accepted.Load(), open+a.Stats.Active.Load()

@@ -26,8 +26,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// These are the addresses in the sample configuration. It has one service with
-// four ports, a pod behind HBONE (podV1IP) and a plaintext pod (podV2IP).
+// These are the IP addresses and ports in the sample xDS configuration that the
+// tests use. The configuration has one Service with four ports, a pod behind
+// HBONE (podV1IP) and a plaintext pod (podV2IP).
 const (
 	sampleServiceIP    = "10.96.244.186"
 	httpServiceAddr    = sampleServiceIP + ":5000"
@@ -52,8 +53,8 @@ func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 	return m
 }
 
-// editMainListener applies each edit to the main_internal listener and
-// publishes the result.
+// editMainListener calls each of the given functions on the main_internal
+// listener, and then pushes the modified listener to the waypoint.
 func (m *testMesh) editMainListener(edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.editListener("main_internal", edit...)
@@ -138,9 +139,9 @@ func (m *testMesh) startHelloPods() {
 	m.startPlainPod(podV2IP+":5000", helloHandler("v2"))
 }
 
-// TestGetOnlyPolicy verifies the basic use case. GET requests reach both
-// versions, over HBONE and over plain TCP. All other methods are denied with
-// the same response as in Envoy.
+// TestGetOnlyPolicy verifies an authorization policy that allows only GET. GET
+// requests reach both backend pods, one over HBONE and one over plain TCP. All
+// other methods are denied with the same response as in Envoy.
 func TestGetOnlyPolicy(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -455,7 +456,8 @@ func TestLargeBodies(t *testing.T) {
 	}
 }
 
-// A bytePatternReader is an endless reader of bytes that are not all equal.
+// A bytePatternReader is an io.Reader that endlessly repeats a fixed block of
+// varying bytes. Tests use it to generate large bodies.
 type bytePatternReader struct{}
 
 // bytePatternBlock is the data that a bytePatternReader repeats.

@@ -30,7 +30,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A bodyBufferingCase is a configuration that makes the proxy buffer bodies.
+// A bodyBufferingCase is a test case with a filter configuration that makes the
+// proxy buffer request or response bodies.
 type bodyBufferingCase struct {
 	name      string
 	configure func(*testMesh)
@@ -144,10 +145,10 @@ func liveHeapAndStackBytes() int64 {
 	return read("/gc/heap/live:bytes") - allocated + read("/memory/classes/heap/stacks:bytes")
 }
 
-// TestFiltersStayWithinTheMemoryBudget verifies that the proxy fails the
-// requests whose bodies do not fit its buffer budget, and frees all memory when
-// the clients disconnect. The peers stall just before the end of 64 MB of
-// bodies, and the budget is that of a 64 MiB pod.
+// TestFiltersStayWithinTheMemoryBudget verifies that the proxy fails requests
+// whose bodies exceed its memory limit for buffered data, and frees all memory
+// when the clients disconnect. The senders transmit 64 MB of bodies and stall
+// just before the end. The memory limit is the one for a 64 MiB pod.
 func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	const clients, size, budget = 64, 1_000_000, 16 << 20
 	// For the transcoder, the upload starts like a JSON array and the download

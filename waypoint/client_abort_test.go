@@ -23,11 +23,11 @@ import (
 // TestAbortedRequestsDoNotAffectOthers verifies that every request of a
 // well-behaved client gets the correct response while other traffic misbehaves.
 // Other clients abort at random moments, and backends respond early, late, in
-// chunks or not at all. Meanwhile, pushes change the filter chain, so all
-// requests are rechecked.
+// chunks or not at all. Meanwhile, xDS pushes change the filter chain, so the
+// proxy reevaluates all in-flight requests.
 //
-// Interference is possible because the connection to a pod is shared, and pods
-// count resets.
+// Clients could affect each other because they share the connection to a pod,
+// and pods count stream resets.
 func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	backend := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

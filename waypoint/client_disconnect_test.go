@@ -125,10 +125,11 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-// sendAndDisconnect opens a tunnel to the given address, writes the string
-// bytes to it, and then disconnects as ztunnel would. If the argument response
-// is not empty, it waits for that response before it disconnects. It returns an
-// error if the waypoint ends the tunnel in a way that ztunnel logs as an error.
+// sendAndDisconnect opens a tunnel to targetAddr, writes payload to it, and
+// then closes the tunnel with the frames that ztunnel sends when its client
+// disconnects. If the argument response is not empty, it first waits for that
+// response. It returns an error if the waypoint ends the tunnel in a way that
+// ztunnel logs as an error.
 func (m *testMesh) sendAndDisconnect(t *testing.T, targetAddr, payload, response string) error {
 	s, err := m.newHBONEClient("sleep").conn.Open()
 	testutil.NoError(t, err)

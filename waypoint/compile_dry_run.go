@@ -41,8 +41,9 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFindi
 	return report, compiler.UnsupportedFieldFindings(), nil
 }
 
-// redirectLogsToDevNull returns a copy of list in which every file logger
-// writes to [os.DevNull]. The configured paths belong to another machine.
+// redirectLogsToDevNull returns a copy of the access log configurations in list
+// in which every file logger writes to [os.DevNull]. A dry run must not open
+// the configured paths, because they belong to another machine.
 func redirectLogsToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	out := make([]*accesslogv3.AccessLog, len(list))
 	for i, l := range list {

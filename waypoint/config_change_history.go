@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/history"
 )
 
-// History returns the recent traffic of each Service, for the admin UI.
+// TrafficHistory returns the recorder that holds the recent traffic of each
+// Service, for the admin UI.
 func (s *Server) TrafficHistory() *history.Recorder { return &s.trafficHistory }
 
 // recordConfigChanges records in the traffic history which filter chains and

@@ -90,9 +90,10 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	}
 }
 
-// TestDeletedExtensionIsForgotten verifies that a chain that reuses the name of
-// a deleted extension config waits for the new version instead of running the
-// old one. istiod never reports that an extension config was deleted.
+// TestDeletedExtensionIsForgotten verifies that the proxy discards a deleted
+// ECDS extension config. If a later filter chain uses the same name, it must
+// wait for the new config instead of running the old one. istiod never reports
+// that an extension config was deleted.
 func TestDeletedExtensionIsForgotten(t *testing.T) {
 	withScript := editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{

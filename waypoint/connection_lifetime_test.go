@@ -28,7 +28,7 @@ import (
 
 // A fakeZtunnel imitates a client's ztunnel. It uses one connection to the
 // waypoint for as long as that connection accepts new tunnels, and then
-// connects to the next replica. It never resends data.
+// connects to the next waypoint replica. It never resends data.
 type fakeZtunnel struct {
 	replicas []*testMesh
 

@@ -39,8 +39,8 @@ func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	}
 }
 
-// editTCPProxy returns a listener edit that applies edit to every tcp_proxy
-// filter.
+// editTCPProxy returns a function that modifies a listener by calling the
+// function edit on each of its tcp_proxy filters.
 func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {

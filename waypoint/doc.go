@@ -25,13 +25,13 @@
 //
 // # Supporting files
 //
-//	peer_resolver.go  peer metadata from istiod's workload discovery
-//	telemetry.go  metrics, access logs, spans and the failure log
-//	metrics.go    the proxy's own waypoint_* metrics
+//	peer_workload_resolver.go  peer metadata from istiod's workload discovery
+//	telemetry_outputs.go  metrics, access logs, spans and the failure log
+//	proxy_metrics.go    the proxy's own waypoint_* metrics
 //	readiness.go      the readiness check
 //	drain.go      graceful shutdown, from SIGTERM to exit
 //	admin_accessors.go  accessors for the admin server
-//	dryrun.go     compiling a configuration without serving traffic
+//	compile_dry_run.go     compiling a configuration without serving traffic
 //
 // Package identity manages certificates, and package problems tracks the
 // problems of the waypoint itself. Packages memory and descriptors shed load

@@ -123,8 +123,9 @@ func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 	return sessionRejected
 }
 
-// admitIfEchoes returns s and sessionAdmitted if s echoes a line. Otherwise it
-// closes s and returns sessionDenied.
+// checkAdmissionByEcho determines whether the waypoint allowed the session s by
+// sending a line on it. If the line is echoed, it returns s and
+// sessionAdmitted. Otherwise it closes s and returns sessionDenied.
 func (s *echoSession) checkAdmissionByEcho() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()

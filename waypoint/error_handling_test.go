@@ -33,8 +33,9 @@ const (
 	httpClusterName = httpChainName
 )
 
-// editHTTPManager returns a listener edit that applies edit to the HTTP
-// connection manager of httpChainName.
+// editHTTPConnManager returns a function that modifies a listener. That
+// function calls the argument edit on the HTTP connection manager of the filter
+// chain named httpChainName.
 func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {

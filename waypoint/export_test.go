@@ -1,8 +1,9 @@
 package waypoint
 
-// Recheck applies the active configuration to all open traffic. After a push
-// the server does this in the background, so tests call it to know that it is
-// done.
+// Recheck reevaluates all open tunnels and requests against the active
+// configuration, and returns when it is done. The server normally does this in
+// the background after an xDS push. Tests call Recheck so that they do not have
+// to wait.
 func (s *Server) Recheck() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.

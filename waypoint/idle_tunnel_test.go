@@ -59,9 +59,10 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestParkedTunnelsKeepState verifies that a tunnel keeps its state although
-// its codec is released while it is parked. The connection's limits, its
-// request count and partially received headers must survive.
+// TestParkedTunnelsKeepState verifies that an idle (parked) tunnel keeps its
+// state although it releases its goroutine and its HTTP/1.1 codec. The
+// connection's limits, its request count and partially received headers must
+// survive.
 func TestParkedTunnelsKeepState(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
@@ -114,7 +115,8 @@ func countHTTP1Goroutines() int {
 	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
 }
 
-// waitUntilTunnelsParked waits until no tunnel holds a goroutine.
+// waitUntilTunnelsParked waits until all HTTP/1.1 tunnels are idle and have
+// released their goroutines.
 func waitUntilTunnelsParked(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
@@ -125,8 +127,9 @@ func waitUntilTunnelsParked(t *testing.T) {
 	})
 }
 
-// TestParkedTunnelDetectsClose verifies that a parked tunnel ends when its
-// client disconnects, either gracefully or abruptly.
+// TestParkedTunnelDetectsClose verifies that an idle tunnel that has released
+// its goroutine is still closed when its client disconnects, either gracefully
+// or abruptly.
 func TestParkedTunnelDetectsClose(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()

@@ -33,8 +33,8 @@ import (
 
 const tcpServiceCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
-// An authzCheckFunc is an ext_authz service that calls the function and then
-// allows the request.
+// An authzCheckFunc implements an ext_authz service for tests. The service
+// passes each check request to the function and then allows the request.
 type authzCheckFunc func(ctx context.Context, r *authv3.AttributeContext_HttpRequest)
 
 func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.CheckResponse, error) {
@@ -78,14 +78,14 @@ func luaScript(source string) *luav3.Lua {
 	}
 }
 
-// addUnrelatedRouteEdit returns a listener edit that adds a route that no
-// request in these tests matches.
+// addUnrelatedRouteEdit returns a function that adds a route to a listener. No
+// request in these tests matches the route.
 func addUnrelatedRouteEdit() func(*listenerv3.Listener) {
 	return editHTTPConnManager(addRouteEdit("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
-// denyTCPEdit returns a listener edit that denies all connections to the TCP
-// port.
+// denyTCPEdit returns a function that modifies a listener so that it denies all
+// connections to the test Service's TCP port.
 func denyTCPEdit(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
@@ -228,9 +228,9 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	}
 }
 
-// TestPerRouteGuardChange verifies that a change to the per-route configuration
-// of a guard filter, such as ext_authz, drains open streams. A change to an
-// unrelated route does not.
+// TestPerRouteGuardChange verifies that open streams are drained when the
+// per-route configuration of an access control filter, such as ext_authz,
+// changes. A change to an unrelated route does not drain them.
 func TestPerRouteGuardChange(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -259,8 +259,9 @@ func TestPerRouteGuardChange(t *testing.T) {
 }
 
 // TestMatcherChangeDrains verifies that changing only the matcher of an
-// ExtensionWithMatcher drains open streams. The policy inside the wrapper
-// cannot be evaluated again, so it is treated as a guard.
+// ExtensionWithMatcher drains open streams. The proxy cannot reevaluate the
+// wrapped policy for a stream that is already open, so it drains the stream as
+// it does after an ext_authz change.
 func TestMatcherChangeDrains(t *testing.T) {
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
@@ -294,8 +295,8 @@ func TestMatcherChangeDrains(t *testing.T) {
 }
 
 // TestNewConnectGuardDrainsTunnels verifies that open tunnels are drained, as
-// in Envoy, when a push adds a guard filter for CONNECT requests. The filter
-// cannot run for a tunnel that is already open.
+// in Envoy, when an xDS push adds an access control filter for CONNECT
+// requests. The filter cannot run for a tunnel that is already open.
 func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {

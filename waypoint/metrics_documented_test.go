@@ -79,7 +79,7 @@ func exportedMetrics(t *testing.T) map[string]string {
 	return all
 }
 
-// metricSignature formats a metric's type and labels for comparison.
+// formatMetricTypeAndLabels formats a metric's type and labels for comparison.
 func formatMetricTypeAndLabels(kind string, labels []string) string {
 	return kind + "{" + strings.Join(slices.Sorted(slices.Values(labels)), ",") + "}"
 }

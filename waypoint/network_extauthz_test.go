@@ -42,9 +42,10 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 }
 
 // TestNewExtAuthzChecksOpenTunnels verifies that a network ext_authz filter
-// added by a push checks each open tunnel before the tunnel's next request. The
-// filter may precede the HTTP chain or the CONNECT chain. The service is called
-// only once, however many pushes follow.
+// that is added by an xDS push checks each open tunnel before the tunnel's next
+// request. The test adds the filter both to the Service's HTTP filter chain and
+// to the chain that terminates CONNECT. The ext_authz service is called only
+// once, however many pushes follow.
 func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 	for name, listener := range map[string]string{
 		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",

@@ -54,8 +54,8 @@ func denyRules(path string) *rbacv3.RBAC {
 		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
-// denyRequestsEdit returns a listener edit that denies requests for path in
-// every HTTP connection manager.
+// denyRequestsEdit returns a function that modifies a listener so that every
+// HTTP connection manager denies requests for the given path.
 func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -75,8 +75,8 @@ func denyRequestsEdit(t *testing.T, path string) func(*listenerv3.Listener) {
 	}
 }
 
-// denyConnectionsEdit returns a listener edit that denies all connections,
-// including those to HTTP filter chains.
+// denyConnectionsEdit returns a function that modifies a listener so that it
+// denies all connections, including those to HTTP filter chains.
 func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	testutil.NoError(t, err)
@@ -89,8 +89,8 @@ func denyConnectionsEdit(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// removeServiceEdit returns a listener edit that removes the sample Service by
-// replacing its VIP with another address.
+// removeServiceEdit returns a function that removes the sample Service from a
+// listener, by replacing the Service's virtual IP with another address.
 func removeServiceEdit(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)

@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
 
-// A peerResolver finds the workload for an address or endpoint and describes it
-// as a [telemetry.Peer]. It returns the same pointer for as long as the
-// workload is unchanged, because metrics use the pointer as a key.
+// A peerResolver looks up the workload that has a given IP address or upstream
+// endpoint, and describes the workload as a [telemetry.Peer]. It returns the
+// same pointer for as long as the workload is unchanged, because metrics use
+// the pointer as a map key.
 type peerResolver struct {
 	workloadTable   *wds.Table
 	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
@@ -80,8 +81,9 @@ func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerIn
 	})
 }
 
-// loadOrParsePeer returns the cached peer for cacheKey, and calls parse to
-// create it if necessary. Equal keys yield the same pointer.
+// loadOrParsePeer returns the workload description that is cached under
+// cacheKey. If there is none, it calls the function parse and caches the
+// result. Equal keys yield the same pointer.
 func (t *peerResolver) loadOrParsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
 	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)

@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// waitForProblem waits until a problem with the given kind and reason appears
-// in the problem list, the metrics and the log.
+// waitForProblem waits until the proxy reports an operational problem with the
+// given kind and reason in three places: its list of current problems, its
+// metrics and its log.
 func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {

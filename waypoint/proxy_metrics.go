@@ -272,8 +272,9 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
-// maxUnappliedConfigSeries limits the number of waypoint_config_behind_seconds
-// series, because a single misconfiguration can affect all services.
+// maxUnappliedConfigSeries limits the number of time series of the metric
+// waypoint_config_behind_seconds, which reports how long a configuration update
+// has not been applied. A single misconfiguration can affect all services.
 const maxUnappliedConfigSeries = 100
 
 func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {

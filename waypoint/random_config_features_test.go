@@ -37,9 +37,10 @@ const (
 	featureInvalid                        // Envoy would also reject it
 )
 
-// A configFeature is a filter, route or setting that a random configuration may
-// contain. It applies to the HTTP port, or to both ports if it is a network
-// filter.
+// A configFeature is a filter, route or setting from which the tests build
+// random listener configurations. A network filter applies to both the HTTP
+// port and the TCP port of a test Service. Other features apply only to the
+// HTTP port.
 type configFeature struct {
 	name             string
 	kind             featureSupportKind
@@ -54,8 +55,8 @@ type inFlightEffect uint8
 
 const (
 	effectOther inFlightEffect = iota
-	// effectGuard marks a filter that could reject requests. filterCallCounts
-	// counts its calls.
+	// effectAccessControl marks a filter that could reject requests.
+	// filterCallCounts counts its calls.
 	effectAccessControl
 	effectRewrite // a filter that changes request headers
 	// effectRouteOnly marks an unsupported route, which fails closed only for
@@ -74,8 +75,8 @@ func (s configFeatureList) namesWithEffect(effects ...inFlightEffect) (names []s
 	return names
 }
 
-// A configFeatureList is the configuration of a service. It lists the features
-// in the order in which they are applied.
+// A configFeatureList describes the configuration of a test Service as a list
+// of filters, routes and settings, in the order in which they are applied.
 type configFeatureList []*configFeature
 
 func (s configFeatureList) String() string { return strings.Join(s.names(nil), ", ") }
@@ -93,8 +94,9 @@ next:
 	return names
 }
 
-// behaviorKey returns the joined names of the features in s that can affect a
-// response. It omits ignored and invalid features.
+// responseBehaviorKey returns a string that identifies the features in s that
+// can affect a response. It joins their names, and omits ignored and invalid
+// features.
 func (s configFeatureList) responseBehaviorKey() string {
 	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
 }
@@ -215,8 +217,8 @@ var serviceFeatures = []configFeature{
 	}, nil, effectOther},
 }
 
-// connectListenerFeatures are the features for the connect_terminate listener,
-// which all tunnels pass through.
+// connectListenerFeatures lists the filters and settings that the tests may add
+// to the connect_terminate listener, which all tunnels pass through.
 var connectListenerFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		addHTTPFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
@@ -317,8 +319,8 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
 }
 
-// xWhoHeaderFilter returns a filter configuration that sets the x-who request
-// header to the given value.
+// setXWhoHeaderFilter returns a filter configuration that sets the x-who
+// request header to the given value.
 func setXWhoHeaderFilter(who string) proto.Message {
 	return &mutationv3.HeaderMutation{
 		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{

@@ -210,8 +210,9 @@ func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	put("main_internal", x.buildMainListener(m, skipInvalid))
 }
 
-// probeRequests are the requests sent after each push. Each is treated
-// specially by some features.
+// probeRequests lists the HTTP requests that the test sends after each
+// configuration push. Each request triggers some of the filters or routes that
+// a random configuration may contain.
 var probeRequests = []struct{ method, path, who string }{
 	{"GET", "/", ""}, {"POST", "/", ""}, {"GET", "/a", ""}, {"GET", "/b/x", ""}, {"GET", "/odd", ""},
 	{"GET", "//a", ""}, {"GET", "/", "one"},

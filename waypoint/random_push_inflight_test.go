@@ -31,8 +31,8 @@ func (c *filterCallCounts) add(id, part string) {
 	c.byRequestID[id][part]++
 }
 
-// countFilterCalls installs the counting middleware and the authorization
-// service that the guard features use. It returns their call counts.
+// countFilterCalls installs a Go middleware and an ext_authz service that both
+// count the requests that they see. It returns the counts.
 func (m *testMesh) countFilterCalls() *filterCallCounts {
 	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
 	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
@@ -50,9 +50,10 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 	return c
 }
 
-// checkGuardCalls returns an error unless each guard filter (a filter that can
-// reject requests) of the configuration that admitted the session s has seen it
-// exactly once. No other guard filter may have seen the session.
+// checkGuardCalls verifies that access control filters ran exactly once for the
+// session s. It returns an error if a filter of the configuration under which s
+// started saw s more or less than once, or if any other access control filter
+// saw s.
 func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.configAtOpen {
@@ -68,8 +69,8 @@ func (c *filterCallCounts) checkGuardCalls(s *echoSession) error {
 	return nil
 }
 
-// A sessionOutcome is the required effect of a push on a session that is open
-// during the push.
+// A sessionOutcome is what must happen to an open TCP session or request when
+// the configuration changes: it continues, it is reset, or it may be drained.
 type sessionOutcome string
 
 const (

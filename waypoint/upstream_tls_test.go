@@ -28,10 +28,11 @@ import (
 // The tests in this file change the TLS settings for endpoints while upstream
 // connections are in use.
 
-// startTLSPod starts a pod that serves h both in plaintext and over TLS with
-// the identity id. The pod is at podV1IP behind HBONE if behindHBONE is true,
-// and at podV2IP without HBONE otherwise. The returned counter counts the
-// plaintext requests that have an "after" header.
+// startTLSPod starts a pod that serves the handler h both in plaintext and over
+// TLS with the identity id. The pod is at podV1IP behind HBONE if behindHBONE
+// is true, and at podV2IP without HBONE otherwise. The returned counter counts
+// the plaintext requests that have a header named "after", which marks requests
+// sent after a configuration push.
 func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)

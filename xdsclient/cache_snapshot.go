@@ -96,8 +96,8 @@ func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 	return out
 }
 
-// failures returns the entries of typeURL whose latest version was rejected, in
-// no particular order.
+// rejectedEntries returns the entries of typeURL whose latest version was
+// rejected, in no particular order.
 func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	s := m.subsByType[typeURL]
 	if s == nil {
@@ -113,8 +113,8 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	return out
 }
 
-// get returns the accepted version of the named resource, or false if there is
-// none.
+// acceptedResource returns the accepted version of the named resource, or false
+// if there is none.
 func (m *stateMachine) acceptedResource(typeURL, name string) (*Resource, bool) {
 	s := m.subsByType[typeURL]
 	if s == nil || s.entries[name] == nil || s.entries[name].accepted == nil {
@@ -123,9 +123,9 @@ func (m *stateMachine) acceptedResource(typeURL, name string) (*Resource, bool) 
 	return s.withoutDigest(s.entries[name].accepted), true
 }
 
-// withoutDigest returns the cached resource r in the form that callers may see.
-// For a digest-only type it returns a copy without Value, which holds the
-// digest in the cache.
+// withoutDigest returns the cached resource r for use outside the cache. For a
+// type in [Config.DigestOnly], the cache stores a SHA-256 digest in Value, so
+// it returns a copy with Value unset.
 func (s *subscription) withoutDigest(r *Resource) *Resource {
 	if r == nil || !s.digestOnly {
 		return r

@@ -2,11 +2,11 @@
 // and caches the resources received on it.
 //
 // The package has two parts. A state machine without I/O (state_machine.go,
-// subscription.go and response.go) tracks the subscriptions, the accepted
-// resources and the next requests to send; the files in testdata walk through
-// its behavior. A thin layer around it (client.go and dial.go) connects,
-// receives, calls the [Handler] and sends. The package does not interpret
-// resources. The Handler validates them.
+// subscription.go and response_processing.go) tracks the subscriptions, the
+// accepted resources and the next requests to send; the files in testdata walk
+// through its behavior. A thin layer around it (client.go and dial.go)
+// connects, receives, calls the [Handler] and sends. The package does not
+// interpret resources. The Handler validates them.
 //
 // # Guarantees to the handler
 //

@@ -57,9 +57,9 @@ type memBlock struct {
 	buffersInUse int
 }
 
-// contains reports whether part was allocated from b. The capacity of every
-// buffer extends to the end of its block, so it compares the addresses of the
-// last bytes.
+// contains reports whether the given buffer was allocated from the memory block
+// b. The capacity of every buffer extends to the end of its block, so it
+// compares the addresses of the last bytes.
 func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
@@ -135,13 +135,13 @@ func (f *framePool) allocate(n int) *[]byte {
 	return &part
 }
 
-// readMessage returns the bytes of message, in place as far as possible. b is
-// the contiguous prefix of the message, and last is a copy of any remaining
-// frames. The result is valid until the caller calls free, which it must do
-// exactly once.
+// readMessage returns the bytes of a received gRPC message as two slices,
+// copying as little as possible. The first slice is the part that is contiguous
+// in the pool, and the second is a copy of any remaining frames. Both are valid
+// until the caller calls the returned function, which it must do exactly once.
 //
-// Frames are not contiguous if the message crosses the end of a block, or if
-// gRPC allocated a short final frame outside the pool.
+// Frames are not contiguous if the message crosses the end of a memory block,
+// or if gRPC allocated a short final frame outside the pool.
 func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
 	message.Ref()
 	b, rest := contiguousPrefix(message)
@@ -210,8 +210,8 @@ func (f *framePool) Put(part *[]byte) {
 	}
 }
 
-// scheduleTrim arranges for trim to run after blockIdleTimeout, replacing any
-// earlier schedule. The caller must hold f.mu.
+// scheduleIdleBlockRelease arranges for releaseIdleBlocks to run after
+// blockIdleTimeout, replacing any earlier schedule. The caller must hold f.mu.
 func (f *framePool) scheduleIdleBlockRelease() {
 	if f.trimTimer == nil {
 		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)

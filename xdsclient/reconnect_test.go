@@ -25,7 +25,7 @@ type scriptedAttempt struct {
 	// closes the stream.
 	code            codes.Code
 	attemptDuration time.Duration
-	// limit is the longest wait that may follow. The shortest is half of it.
+	// maxWait is the longest wait that may follow. The shortest is half of it.
 	maxWait time.Duration
 }
 
@@ -62,9 +62,10 @@ func TestReconnectBackoff(t *testing.T) {
 	}
 }
 
-// serveAttempts starts a plaintext ADS server that handles its streams as
-// attempts specify, and returns its address. The server must run outside the
-// synctest bubble, where a goroutine blocked in Accept would stop the clock.
+// serveAttempts starts a plaintext ADS server and returns its address. The
+// server handles each successive stream as the next scriptedAttempt specifies.
+// It must run outside the synctest bubble, where a goroutine blocked in Accept
+// would stop the clock.
 func serveAttempts(t *testing.T, attempts []scriptedAttempt) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
@@ -81,9 +82,10 @@ func serveAttempts(t *testing.T, attempts []scriptedAttempt) string {
 	return l.Addr().String()
 }
 
-// measureWaits runs a client against target and returns its wait after each of
-// attempts. Simulated time stands still while the client's socket is open, so
-// the time between the ends of two attempts is exactly the wait.
+// measureWaits runs a client against the given server address, and returns how
+// long the client waits after each of the scripted connection attempts.
+// Simulated time does not advance while the client's socket is open, so the
+// time between the ends of two attempts is exactly the wait.
 func measureWaits(t *testing.T, target string, attempts []scriptedAttempt) (waits []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -16,8 +16,8 @@ const (
 	// separate fields in Resource.Fields.
 	largeValueBytes = 1 << 20
 	// fieldMatchLookahead is the number of the previous version's fields that
-	// shareFields searches for a match. If that many consecutive fields were
-	// removed, the fields after them are treated as new.
+	// reuseUnchangedFields searches for a match. If that many consecutive
+	// fields were removed, the fields after them are treated as new.
 	fieldMatchLookahead = 8
 )
 
@@ -73,17 +73,17 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	}
 }
 
-// A backingBlock describes the single allocation into which a large message was
-// copied as a whole. The entire allocation stays in memory as long as any field
-// in it is in use.
+// A backingBlock describes the single allocation that holds the copy of a large
+// serialized xDS resource. The entire allocation stays in memory as long as any
+// protobuf field in it is in use.
 type backingBlock struct {
 	size       int
 	holdsField []bool // whether Fields[i] is in the allocation
 }
 
-// copyFields copies value into one allocation, which uses the least memory, and
-// sets r.Fields to the fields within it. It leaves r.Fields nil if value is not
-// a valid protobuf message.
+// copyFields copies the given serialized message into a single allocation,
+// which uses the least memory. It sets r.Fields to one slice for each top-level
+// protobuf field. It leaves r.Fields nil if the message is not valid protobuf.
 func (r *Resource) copyFields(value []byte) {
 	var out [][]byte
 	if forEachField(bytes.Clone(value), func(_ protowire.Number, field, _ []byte) error {
@@ -94,11 +94,12 @@ func (r *Resource) copyFields(value []byte) {
 	}
 }
 
-// shareFields sets r.Fields to the fields of value. It reuses the memory of
-// each field that old also has, assuming that the order is mostly unchanged,
-// and copies each other field separately. It leaves r unchanged if value is
-// invalid or if at least half of old's backing block would be retained without
-// being used.
+// reuseUnchangedFields sets r.Fields to the top-level protobuf fields of the
+// given serialized message. A field that the previous version of the resource
+// also has shares that version's memory, assuming that the order is mostly
+// unchanged. The remaining fields are copied separately. r is left unchanged if
+// the message is invalid, or if sharing would keep the previous version's
+// allocation alive with at least half of it unused.
 func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0

@@ -9,27 +9,28 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// An inflightResponse holds the state of the response that is being processed,
-// between the calls to receive and finish.
+// An inflightResponse holds the state of the xDS response that is being
+// processed, between the calls to [stateMachine.receiveResponse] and
+// [stateMachine.finishResponse].
 type inflightResponse struct {
 	subscription *subscription
 	response     *discoveryv3.DeltaDiscoveryResponse
 	update       *Update
-	// resourcesToCache holds the resources that finish will add to the cache:
-	// those in update, and the malformed ones. rejected holds the reasons for
-	// the malformed ones.
+	// resourcesToCache holds the resources that finishResponse will add to the
+	// cache: those in update, and the malformed ones. rejected holds the
+	// reasons for the malformed ones.
 	resourcesToCache []*Resource
 	rejected         []Rejection
 }
 
-// receive starts processing resp. It returns the update for the handler to
-// apply, or nil if nothing has changed. In both cases the caller must call
-// finish afterward.
+// receiveResponse starts processing the xDS response resp. It returns the
+// update for the handler to apply, or nil if nothing has changed. In both cases
+// the caller must call finishResponse afterward.
 //
-// receive copies the resource values that it keeps, because their memory is
-// reused after it returns. As in Envoy, a response of a type that was not
-// requested on this stream is ignored, because the server would treat an ACK as
-// a subscription.
+// It copies the resource values that it keeps, because their memory is reused
+// after it returns. As in Envoy, a response of a type that was not requested on
+// this stream is ignored, because the server would treat an ACK as a
+// subscription.
 func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 	s := m.subsByType[resp.GetTypeUrl()]
 	if s == nil || !s.initialRequestSent {
@@ -94,9 +95,10 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 	return f.update
 }
 
-// classifyResource determines whether r is unchanged, changed or malformed, and
-// records the result in f. If the string argument ambiguous is not empty, r is
-// rejected because its name is ambiguous, with that string as the reason.
+// classifyResource determines whether the received resource r is unchanged,
+// changed or malformed, and records the result in f. The string argument is
+// empty unless the response uses r's name ambiguously. In that case it is the
+// reason for rejecting r.
 func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -165,10 +167,11 @@ func indexResourceNames(
 	return first, ambiguous
 }
 
-// finish completes the response that was passed to receive. It caches the
-// resources that were not rejected, records the failures, and queues an ACK or
-// NACK. now is the time of the update. unapplied lists the parts that the
-// handler accepted but did not activate; see [PartialHandler].
+// finishResponse completes the xDS response that was passed to receiveResponse.
+// It caches the resources that were not rejected, records the failures with the
+// given time, and queues an ACK or NACK. The variadic arguments list the parts
+// of resources that the handler accepted but did not activate; see
+// [PartialHandler].
 func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapplied ...Rejection) {
 	f := m.inflightResponse
 	if f == nil {
@@ -219,8 +222,9 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 	m.queueAckOrNack(f, rejected, unapplied, now)
 }
 
-// queueAckOrNack queues an ACK for the response f, or a NACK if rejected or
-// unapplied is not empty, and updates the type's counters.
+// queueAckOrNack queues the reply to the xDS response f and updates the
+// counters of its resource type. The reply is an ACK if both lists of
+// rejections are empty, and a NACK otherwise.
 func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied []Rejection, now time.Time) {
 	s, resp := f.subscription, f.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}

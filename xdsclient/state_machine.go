@@ -11,16 +11,16 @@ import (
 
 // A stateMachine implements the client side of the delta xDS protocol without
 // I/O, clocks, goroutines or locks. Its inputs are method calls. Its outputs
-// are the requests that takeRequests returns and the updates that receive
-// returns.
+// are the requests that takeRequests returns and the updates that
+// receiveResponse returns.
 //
 //	connect, setNames, unsubscribe ──► [ subscriptions ] ── takeRequests ──► requests
 //	                                           ▲
-//	response ── receive ──► Update ── finish(rejections)
+//	response ── receiveResponse ──► Update ── finishResponse(rejections)
 //
-// Between receive and finish, takeRequests returns nothing, so that the ACK is
-// sent before any subscriptions that Apply made. All methods must be called
-// under one lock or from one goroutine.
+// Between receiveResponse and finishResponse, takeRequests returns nothing, so
+// that the ACK is sent before any subscriptions that Apply made. All methods
+// must be called under one lock or from one goroutine.
 type stateMachine struct {
 	node            *corev3.Node
 	subsByType      map[string]*subscription
@@ -35,9 +35,10 @@ type stateMachine struct {
 	warnings []string // messages for the Client to log
 }
 
-// newStateMachine returns a state machine that subscribes to all resources of
-// the types in wildcard. For the types in digestOnly it stores only the SHA-256
-// digest of each resource.
+// newStateMachine returns an xDS protocol state machine for the given node. The
+// first list names the type URLs for which it subscribes to all resources. The
+// second names those for which it stores only the SHA-256 digest of each
+// resource.
 func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMachine {
 	m := &stateMachine{node: node, subsByType: make(map[string]*subscription)}
 	for _, url := range wildcard {

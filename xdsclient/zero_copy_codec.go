@@ -67,8 +67,8 @@ const (
 	anyValueField   = 2
 )
 
-// decodeResponse decodes a serialized DeltaDiscoveryResponse that is split
-// across two slices, raw and last, in that order. Resource values that lie
+// decodeResponse decodes a serialized DeltaDiscoveryResponse into resp. The
+// message is the concatenation of the two byte slices. Resource values that lie
 // entirely within the first slice are not copied, and point into it.
 func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) error {
 	// Copy the field that spans the two buffers.
@@ -146,9 +146,10 @@ func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) 
 
 var errNotSimpleResource = errors.New("not a plain resource")
 
-// forEachField calls f for each field of the serialized message raw. whole is
-// the complete field including its tag. value is the payload of a
-// length-delimited field, and is nil only for other wire types.
+// forEachField calls f for each field of a serialized protobuf message. f
+// receives the field number, the field's complete encoding including its tag,
+// and the payload. The payload is nil only for fields that are not
+// length-delimited.
 func forEachField(raw []byte, f func(num protowire.Number, whole, value []byte) error) error {
 	for len(raw) > 0 {
 		num, typ, n := protowire.ConsumeTag(raw)

@@ -27,14 +27,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
 )
 
-// Run evaluates each case in the file table against the policies in dir, which
-// may be a directory or a single file. Each case runs as a subtest with the
-// case's name. A case with an unexpected result fails and reports the request,
-// the difference and the closest reason. Run logs the rules that no case
-// covers; use go test -v to see them.
+// Run evaluates each test case in the file casesFile against the policies in
+// dir, which may be a directory or a single file. Each case runs as a subtest
+// with the case's name. A case with an unexpected result fails and reports the
+// request, the difference and the closest reason. Run logs the rules that no
+// case covers; use go test -v to see them.
 //
-// Run stops the test immediately if the policies or the table are invalid, or
-// if the table has no cases. As usual in go test, paths are relative to the
+// Run stops the test immediately if the policies or casesFile are invalid, or
+// if casesFile has no cases. As usual in go test, paths are relative to the
 // directory of the test's package.
 func Run(t *testing.T, dir, casesFile string) {
 	t.Helper()

@@ -27,8 +27,9 @@ import (
 
 const cartAddMethod = "/shop.Cart/Add"
 
-// incomingContext returns the server-side context of a call from client. The
-// lines are alternating metadata names and values.
+// incomingContext returns the context that a gRPC server passes to the handler
+// of a call from the given peer. The variadic arguments are alternating
+// metadata names and values.
 func incomingContext(client *peer.Peer, lines ...string) context.Context {
 	ctx := metadata.NewIncomingContext(context.Background(),
 		metadata.Pairs(append([]string{":authority", "shop.example:443"}, lines...)...))
@@ -229,8 +230,8 @@ func TestDenialLogContents(t *testing.T) {
 	}
 }
 
-// TestIdentityHintOnlyWhenRelevant verifies that the log does not suggest
-// Options.Identity if setting it would not help.
+// TestIdentityHintOnlyWhenRelevant verifies that the log record of a denied
+// call suggests setting Options.Identity only if that would help.
 func TestIdentityHintOnlyWhenRelevant(t *testing.T) {
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
 	for name, c := range map[string]struct {

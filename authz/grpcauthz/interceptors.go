@@ -59,9 +59,11 @@ type Source interface {
 	Current() authz.Chain
 }
 
-// Options configure how calls are interpreted. The zero value is suitable for a
-// server that clients connect to directly. An Options value and its copies are
-// safe for concurrent use, and the functions in it must be as well.
+// Options configure how the interceptors derive the port, client identity and
+// JWT claims of a gRPC call, and where they log denials. The zero value is
+// suitable for a server that clients connect to directly. An Options value and
+// its copies are safe for concurrent use, and the functions in it must be as
+// well.
 type Options struct {
 	// Port is the destination port that policies see, such as the port of the
 	// server's Service. If it is zero, policies see the port that the client

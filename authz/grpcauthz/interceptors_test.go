@@ -63,8 +63,8 @@ func (l *syncLogBuffer) String() string {
 	return l.text.String()
 }
 
-// startServer starts a health service with both interceptors and returns its
-// address.
+// startServer starts a gRPC health service that is protected by the unary and
+// stream authorization interceptors, and returns its address.
 func startServer(t *testing.T, creds credentials.TransportCredentials, source grpcauthz.Source, log io.Writer) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

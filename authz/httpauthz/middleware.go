@@ -145,10 +145,10 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 // returns an error if r is ambiguous or if Options.Identity or Options.Claims
 // fails. The caller must then deny the request.
 //
-// If the path can be interpreted as a different path, as /a%2Fb can as /a/b,
-// [Options.Middleware] requires that policies allow both. The result of Request
-// does not express that requirement. Request also does not normalize the path
-// of r itself.
+// A handler may interpret a path as a different one, such as /a%2Fb as /a/b.
+// [Options.Middleware] requires that policies allow both paths, but the result
+// of Request does not express that requirement. Request also does not normalize
+// the path of r itself.
 func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	read, err := o.parseRequest(r)
 	if err != nil {

@@ -38,8 +38,9 @@ type parsedRequest struct {
 	forwardRequest *http.Request // passed to the next handler
 }
 
-// requestsToAuthorize returns every request that the policies must allow: the
-// request itself and one variant for each of r.otherTargets.
+// requestsToAuthorize returns the request as it was sent, plus one variant for
+// each other path that a handler might derive from it (r.otherTargets). The
+// policies must allow all of them.
 func (r *parsedRequest) requestsToAuthorize() []*authz.Request {
 	all := []*authz.Request{r.attributes}
 	for _, target := range r.otherTargets {

@@ -21,7 +21,7 @@ type pathInterpretations struct {
 	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
 	// them as well. They are in the mesh's normalized form.
 	resolvedPaths []string
-	// spellings lists every interpretation in every spelling that a policy
+	// pathSpellings lists every interpretation in every spelling that a policy
 	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
 	// denied.
 	pathSpellings []string
@@ -32,10 +32,10 @@ type pathInterpretations struct {
 // Apache accept request lines of up to 8 KiB.
 const maxAmbiguousPathLength = 8 << 10
 
-// interpretPath returns the paths that a handler might derive from the path
-// normalized, to which the mesh's normalization has been applied. It returns
-// false if the path is ambiguous and too long, or if one of its interpretations
-// is not a valid path.
+// interpretPath returns the paths that an HTTP handler might derive from
+// normalizedPath, for example by decoding or cleaning it. The mesh's path
+// normalization must already have been applied. interpretPath returns false if
+// the path is ambiguous and too long, or if a derived path is invalid.
 func interpretPath(normalizedPath string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normalizedPath) {
@@ -85,10 +85,11 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addSpellings adds text, a decoded path, to r.spellings, both as is and in the
-// escaped forms that applications produce. Code that escapes whole URLs leaves
-// reserved characters unescaped, and code that escapes single segments escapes
-// them too. A spelling that equals the normalized path is skipped.
+// addSpellings adds to r.spellings the ways in which a policy might write the
+// decoded path text: as is, and in the percent-encoded forms that applications
+// produce. Code that escapes whole URLs leaves reserved characters unescaped,
+// and code that escapes single segments escapes them too. A form that equals
+// normalizedPath is skipped.
 func (r *pathInterpretations) addSpellings(normalizedPath, text string) {
 	add := func(s string) {
 		if s != normalizedPath && !slices.Contains(r.pathSpellings, s) {

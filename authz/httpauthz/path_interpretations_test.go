@@ -98,8 +98,9 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// TestOtherPathSpellings verifies that Request.OtherPaths lists every spelling
-// of every interpretation exactly once.
+// TestOtherPathSpellings verifies that Request.OtherPaths lists each path that
+// a handler might derive from the request, in each of its percent-encoded
+// forms, exactly once.
 func TestOtherPathSpellings(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,
@@ -222,9 +223,9 @@ func TestRequestIsNotChanged(t *testing.T) {
 	}
 }
 
-// TestRequestPassedToNextHandler verifies that the next handler receives the
-// original request if nothing has to change, and otherwise a copy without the
-// parts that policies did not evaluate.
+// TestRequestPassedToNextHandler verifies which request the middleware passes
+// to the wrapped handler. It is the original request if nothing has to change.
+// Otherwise it is a copy without the parts that the policies did not evaluate.
 func TestRequestPassedToNextHandler(t *testing.T) {
 	var got *http.Request
 	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }),

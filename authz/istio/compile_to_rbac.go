@@ -226,8 +226,9 @@ func (r *Rules) addNote(p *Policy, text string) {
 	r.Notes = append(r.Notes, Note{p.Namespace, p.Name, text})
 }
 
-// addPolicy translates p and adds its rules to the set that its action and
-// dry-run annotation select.
+// addPolicy translates the AuthorizationPolicy p to RBAC rules and adds them to
+// r, under the policy's action. The rules become shadow rules if p has the
+// dry-run annotation.
 func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	var pair *Pair
 	var action rbacv3.RBAC_Action
@@ -273,9 +274,9 @@ func (p *Pair) ensureRuleSet(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBA
 	return *rules
 }
 
-// translatePolicy translates each rule of p to an RBAC policy and adds it to
-// the rule set into. The name of each RBAC policy is prefix followed by the
-// result of ruleKey.
+// translatePolicy translates each rule of p to an Envoy RBAC policy and adds it
+// to ruleSet. The name of each RBAC policy is the given prefix followed by
+// istiod's name for the rule; see Policy.ruleKey.
 func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
 		ruleSet.Policies[prefix+p.ruleKey(0)] = neverMatchingPolicy()

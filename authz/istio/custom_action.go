@@ -111,9 +111,10 @@ func insertSorted(sorted []string, s string) []string {
 	return slices.Insert(sorted, i, s)
 }
 
-// buildFilters returns the filter configuration for g. The argument groups
-// lists the names of all groups of the target. It returns nil if istiod
-// generates no filter, which is the case for an HTTP provider on a TCP port.
+// buildFilters returns the RBAC rules and the ext_authz configuration for the
+// CUSTOM policies in g. The argument groups lists the names of all CUSTOM
+// policy groups that apply to t. buildFilters returns nil if istiod generates
+// no filter, which is the case for an HTTP extension provider on a TCP port.
 func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
 	c := &Custom{Provider: g.providerNames[0]}
 	p := providers[c.Provider]
@@ -156,8 +157,8 @@ func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider,
 	return c
 }
 
-// noteUnusableProvider records a note or a skip reason for the CUSTOM policy p
-// if its provider is not called.
+// noteUnusableProvider adds an explanation to r.Notes or r.Skipped if the
+// extension provider of the CUSTOM policy p will not be called.
 func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
@@ -174,8 +175,10 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	r.addSkipped(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
 }
 
-// denyRulesForBadProvider returns DENY rules that match the same requests as
-// rules. Each policy name gets istiod's suffix for an unusable provider.
+// denyRulesForBadProvider returns the DENY rules that istiod substitutes for
+// the given CUSTOM rules if their extension provider is unusable. They match
+// the same requests, and each policy name gets the suffix
+// -deny-due-to-bad-CUSTOM-action.
 func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	for key, p := range rules.GetPolicies() {

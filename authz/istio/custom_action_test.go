@@ -258,8 +258,9 @@ func TestMalformedProviders(t *testing.T) {
 	}
 }
 
-// TestSeveralProvidersInOneGroup verifies that, before 1.30, policies with
-// different providers form one unusable group without a provider.
+// TestSeveralProvidersInOneGroup covers CUSTOM policies that name different
+// extension providers. It verifies that, before Istio 1.30, they are combined
+// into one Custom entry that has no provider and is marked as unusable.
 func TestSeveralProvidersInOneGroup(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127

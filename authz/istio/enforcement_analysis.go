@@ -26,11 +26,11 @@ const eastWestGatewayClass = "istio-east-west"
 // without HTTP attributes.
 func (m *Mesh) WhoEnforces(p *Policy) Enforcement { return m.Enforcements()(p) }
 
-// Enforcements returns a function that is equivalent to [Mesh.WhoEnforces] but
-// faster for many policies. It indexes the mesh once, so that the cost of each
-// call depends only on the objects that the policy affects. The mesh must not
-// be modified while the function is in use. The function is not safe for
-// concurrent use.
+// Enforcements returns a function that reports which proxies enforce a policy.
+// The function gives the same results as [Mesh.WhoEnforces], but is faster for
+// many policies: the mesh is indexed once, so the cost of each call depends
+// only on the objects that the policy affects. The mesh must not be modified
+// while the function is in use. The function is not safe for concurrent use.
 func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 	x := m.buildIndex()
 	return func(p *Policy) Enforcement { return x.analyzePolicy(p) }

@@ -48,10 +48,10 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 	return &m
 }
 
-// TestWhoEnforces runs the fixtures in testdata/enforce and verifies that they
-// cover every kind of trap. Each fixture starts with a description. It
-// continues with a "mesh" section, followed by pairs of a "policy" section and
-// the expected "answer" section.
+// TestWhoEnforces verifies which proxies enforce each policy in
+// testdata/enforce, and that these fixtures cover every kind of [Pitfall]. Each
+// fixture starts with a description. It continues with a "mesh" section,
+// followed by pairs of a "policy" section and the expected "answer" section.
 func TestWhoEnforces(t *testing.T) {
 	files, err := filepath.Glob("testdata/enforce/*.txt")
 	if err != nil || len(files) == 0 {

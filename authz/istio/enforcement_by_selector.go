@@ -12,9 +12,9 @@ const (
 	auditAction  = securityv1beta1.AuthorizationPolicy_AUDIT
 )
 
-// checkSelector analyzes a policy without targetRefs. Such a policy applies to
-// the workloads that its selector matches or, without a selector, to its whole
-// namespace or the whole mesh.
+// analyzeSelectorPolicy analyzes a policy without targetRefs. Such a policy
+// applies to the workloads that its selector matches or, without a selector, to
+// its whole namespace or the whole mesh.
 func (e *enforcementQuery) analyzeSelectorPolicy() {
 	if SelectsNobody(e.policy.Spec.GetSelector()) {
 		e.addPitfall(pitfallEmptySelector, "selector")
@@ -66,9 +66,10 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 	e.reportWaypointsIgnoringPolicy(covered)
 }
 
-// checkGatewaysInScope records the ingress and egress gateways in the policy's
-// scope. Like any other pod, they enforce namespace-wide and mesh-wide
-// policies.
+// addGatewayEnforcers records the ingress and egress gateways that enforce a
+// namespace-wide or mesh-wide policy. Such a policy applies to a gateway's pods
+// as it does to any other pod. For an ALLOW policy that restricts clients, it
+// also reports that the restriction applies to the gateway.
 func (e *enforcementQuery) addGatewayEnforcers() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
@@ -106,8 +107,8 @@ func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
 	return e.mesh.gateway(w.Namespace, name)
 }
 
-// checkZtunnel analyzes how ztunnel enforces the policy for the given ambient
-// workloads.
+// analyzeZtunnelEnforcement analyzes how ztunnel enforces the policy for the
+// given ambient workloads.
 func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 	if e.action() == customAction || e.action() == auditAction {
 		e.addPitfall(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
@@ -146,9 +147,10 @@ func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 	}
 }
 
-// checkWaypointsInScope reports the services that the policy appears to protect
-// but whose waypoint ignores it. The ztunnels of the workloads behind the
-// waypoint do enforce the policy, but they see the waypoint as the client.
+// reportWaypointsIgnoringPolicy reports a pitfall for services that the policy
+// appears to protect, but whose waypoint does not enforce it. The ztunnels of
+// the given workloads do enforce the policy. However, they see the waypoint as
+// the client, not the original caller.
 func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
@@ -210,9 +212,9 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 	}
 }
 
-// checkWaypointAsClient reports the pitfalls that arise if the policy's rules
-// test the client, because the ztunnels of workloads see the waypoint g as the
-// client.
+// checkWaypointAsClient reports pitfalls in policy rules that test the client,
+// for workloads behind the waypoint g. The ztunnels that enforce the policy for
+// these workloads see g as the client, not the original caller.
 func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Workload) {
 	if e.isAllow() {
 		if !e.allWorkloadsAllowGateway(g, workloads) {
@@ -285,8 +287,9 @@ func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
 	return &enforcementQuery{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
-// isEnforcedAllowFor reports whether the policy, which must not have
-// targetRefs, is an ALLOW policy that the ztunnel or sidecar of w enforces.
+// isEnforcedAllowFor reports whether e.policy is an ALLOW policy that the
+// ztunnel or sidecar of the workload w enforces. The policy must not have
+// targetRefs.
 func (e *enforcementQuery) isEnforcedAllowFor(w *Workload) bool {
 	return e.isAllow() && !e.isDryRun() && e.selectsWorkload(w)
 }

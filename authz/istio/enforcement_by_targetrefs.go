@@ -8,8 +8,8 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-// checkTargetRefs analyzes a policy that has targetRefs. Waypoints and other
-// gateways enforce such policies, but ztunnels and sidecars do not.
+// analyzeTargetRefsPolicy analyzes a policy that has targetRefs. Waypoints and
+// other gateways enforce such policies, but ztunnels and sidecars do not.
 func (e *enforcementQuery) analyzeTargetRefsPolicy() {
 	if e.policy.Spec.GetSelector() != nil {
 		e.addPitfall(pitfallSelectorAndTargetRefs, "selector")
@@ -78,9 +78,10 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 	e.analyzeWaypointWidePolicy(g)
 }
 
-// reportMissingTarget records that the target o was not found. It is reported
-// as unknown if the mesh is partial, and as a pitfall of the given kind
-// otherwise.
+// reportMissingTarget records that o, the object named by the policy's
+// targetRef at the given field path, was not found. If the Mesh lists only part
+// of the cluster, o is recorded as unknown. Otherwise it is reported as a
+// pitfall of the given kind.
 func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfallKind) {
 	if e.mesh.Partial {
 		e.addUnknownObject(o)
@@ -89,8 +90,8 @@ func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfa
 	e.addPitfall(kind, path+".name", o)
 }
 
-// checkWaypoint analyzes a policy that applies to all traffic through the
-// waypoint g.
+// analyzeWaypointWidePolicy analyzes a policy that applies to all traffic
+// through the waypoint g.
 func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
 	if g.For == "none" {
 		e.addPitfall(pitfallWaypointHandlesNoTraffic, "", g.toObject())
@@ -179,8 +180,9 @@ func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	e.checkWaypointBypass(s, g)
 }
 
-// checkTCPPorts reports the rules that use HTTP attributes and apply to
-// non-HTTP ports of s, where a waypoint cannot evaluate those attributes.
+// reportHTTPRulesOnTCPPorts reports the rules that use HTTP attributes and
+// apply to non-HTTP ports of s, where a waypoint cannot evaluate those
+// attributes.
 func (e *enforcementQuery) reportHTTPRulesOnTCPPorts(s *Service) {
 	_, tcp := s.portsByProtocol()
 	if len(tcp) == 0 {

@@ -27,8 +27,9 @@ type meshIndex struct {
 	gatewayAllowedCache     map[gatewayAllowedKey]bool
 }
 
-// A gatewayAllowedKey identifies a cached result for whether the namespace-wide
-// ALLOW policies of a namespace allow a gateway as a client.
+// A gatewayAllowedKey is the key of meshIndex.gatewayAllowedCache. That cache
+// records whether the namespace-wide ALLOW policies of a namespace allow
+// connections from a gateway.
 type gatewayAllowedKey struct {
 	gateway   *Gateway
 	namespace string

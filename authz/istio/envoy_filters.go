@@ -116,10 +116,10 @@ func (r *Rules) Network() []*networkrbacv3.RBAC {
 	return out
 }
 
-// HTTPFilters returns the filters of an HTTP filter chain, in istiod's order.
-// The RBAC and ext_authz filters of each CUSTOM provider are first. The filters
-// passed as the argument between follow, at the position where istiod puts JWT
-// authentication. The RBAC filters for AUDIT, DENY and ALLOW are last.
+// HTTPFilters returns the authorization filters of an HTTP filter chain, in
+// istiod's order. The RBAC and ext_authz filters of each CUSTOM provider are
+// first. They are followed by authnFilters, at the position where istiod puts
+// JWT authentication. The RBAC filters for AUDIT, DENY and ALLOW are last.
 func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 	var out []*hcmv3.HttpFilter
 	add := func(filters []rbacFilter) {

@@ -68,9 +68,10 @@ func ParseVersion(s string) (Version, error) {
 	return v, nil
 }
 
-// EffectiveVersion reports whether s names a release that is newer than all
-// known releases. If so, known is the release that [ParseVersion] substitutes
-// for it. EffectiveVersion is meant for messages to the user.
+// EffectiveVersion detects an Istio version string s that is newer than all
+// releases that this package supports. In that case it returns true and the
+// name of the release that [ParseVersion] substitutes for s. EffectiveVersion
+// is meant for messages to the user.
 func EffectiveVersion(s string) (known string, ok bool) {
 	v, err := ParseVersion(s)
 	if err != nil || v != V132 {

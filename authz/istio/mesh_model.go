@@ -84,7 +84,8 @@ type Workload struct {
 	Waypoint *Object
 }
 
-// A Mode specifies how a workload participates in the mesh.
+// A Mode specifies whether a workload is outside the mesh, runs in ambient mode
+// or has a sidecar.
 type Mode uint8
 
 // These are the modes of a workload.

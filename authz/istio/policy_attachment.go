@@ -98,9 +98,9 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 	return namespace == t.Gateway.Namespace || !t.Version.hasNamespacedGatewayRefs()
 }
 
-// searchesNamespace reports whether istiod considers policies of the given kind
-// in namespace for the target. Since 1.25, istiod searches every namespace that
-// can contain a matching policy.
+// searchesNamespace reports whether istiod looks in the given namespace when it
+// collects the policies of the given resource kind for t. Since 1.25, istiod
+// looks in every namespace that can contain a matching policy.
 func (t *Target) searchesNamespace(kind, namespace string) bool {
 	if t.Version.hasNamespacedGatewayRefs() {
 		return true

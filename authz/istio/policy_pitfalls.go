@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// A pitfallKind identifies a kind of policy pitfall. It is an index into
+// A pitfallKind identifies a common misconfiguration of an AuthorizationPolicy,
+// such as a targetRef to a missing Service. It is an index into
 // pitfallMessageTemplates.
 type pitfallKind uint8
 
@@ -255,8 +256,8 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 		"Label Services or their namespace with istio.io/use-waypoint: {1}."},
 }
 
-// pitfallIDsBySeverity lists the distinct trap IDs, the most severe first. It
-// determines the order of Enforcement.Traps.
+// pitfallIDsBySeverity lists the distinct values of Pitfall.ID, the most severe
+// misconfiguration first. It determines the order of Enforcement.Traps.
 var pitfallIDsBySeverity = func() (out []string) {
 	for _, t := range pitfallMessageTemplates {
 		if !slices.Contains(out, t.id) {
@@ -266,7 +267,8 @@ var pitfallIDsBySeverity = func() (out []string) {
 	return out
 }()
 
-// TrapIDs returns all possible values of Pitfall.ID, the most severe first.
+// TrapIDs returns the identifiers (Pitfall.ID) of all policy misconfigurations
+// that [Mesh.WhoEnforces] can report, the most severe first.
 func TrapIDs() []string { return slices.Clone(pitfallIDsBySeverity) }
 
 // addPitfall adds a pitfall of the given kind to the result, unless an

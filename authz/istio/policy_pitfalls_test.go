@@ -48,8 +48,8 @@ func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	return first
 }
 
-// formatPitfalls returns the traps of e as a space-separated list, each as id
-// or id@field.
+// formatPitfalls returns the misconfigurations in e.Traps as a space-separated
+// list, each as id or id@field.
 func formatPitfalls(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {
@@ -140,9 +140,9 @@ func TestTargetRefsPolicyTraps(t *testing.T) {
 	}
 }
 
-// TestIngressGatewayTrap verifies that a namespace-wide ALLOW policy with rules
-// on the client is reported, once, for locking out the clients of the
-// namespace's ingress gateway.
+// TestIngressGatewayTrap covers a namespace-wide ALLOW policy with rules on the
+// client. Such a policy also applies to the namespace's ingress gateway and
+// locks out its clients. The test verifies that this is reported exactly once.
 func TestIngressGatewayTrap(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
@@ -237,9 +237,9 @@ func TestWaypointBypassTrap(t *testing.T) {
 	}
 }
 
-// TestZtunnelSeesWaypointAsClient verifies the traps that result from ztunnel
-// seeing the waypoint as the client. They apply only to the rules that istiod
-// sends to ztunnel.
+// TestZtunnelSeesWaypointAsClient verifies the misconfigurations that are
+// reported because ztunnel sees the waypoint, not the original caller, as the
+// client. They are reported only for the rules that istiod sends to ztunnel.
 func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	const (
 		behind   = "selector-behind-waypoint"
@@ -277,9 +277,10 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	}
 }
 
-// TestWaypointAllowedByAnotherPolicy verifies that an ALLOW policy for other
-// clients is not reported for denying the waypoint if, for each selected pod,
-// another policy allows the waypoint.
+// TestWaypointAllowedByAnotherPolicy covers an ALLOW policy that does not list
+// the waypoint as a client. It verifies that the policy is not reported for
+// locking out the waypoint if another policy allows the waypoint on each
+// selected pod.
 func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint),
 		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
@@ -304,8 +305,9 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	}
 }
 
-// TestTrapTextAbbreviatesServiceList verifies that a message names at most four
-// services, in mesh order, and gives the number of the remaining ones.
+// TestTrapTextAbbreviatesServiceList verifies that the description of a policy
+// misconfiguration names at most four services, in the order of Mesh.Services,
+// and gives the number of the remaining ones.
 func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
 	backwards := newShopMesh("a", "b", "c", "d")
@@ -328,8 +330,9 @@ func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 	}
 }
 
-// TestTrapsLimitedToFourServices verifies that each kind of trap is reported
-// only for the first four affected services behind a waypoint.
+// TestTrapsLimitedToFourServices verifies that each kind of policy
+// misconfiguration is reported only for the first four affected services behind
+// a waypoint.
 func TestTrapsLimitedToFourServices(t *testing.T) {
 	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
 	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+rulesFromWaypoint)}

@@ -81,9 +81,9 @@ func (c *policyValidator) addError(path string, err error) {
 	}
 }
 
-// checkValues validates each string in values by calling the function check,
-// which may be nil. An empty string is always an error. Errors are recorded
-// under the field path path.
+// checkValues validates the values of the policy field at the given path and
+// records any errors. It calls validate, which may be nil, for each value. An
+// empty string is always an error.
 func (c *policyValidator) checkValues(path string, values []string, validate func(string) error) {
 	for _, v := range values {
 		if v == "" {

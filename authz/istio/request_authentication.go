@@ -132,9 +132,10 @@ type jwtRuleWithOwner struct {
 	fieldPath string
 }
 
-// sortedJWTRules returns the rules of objects, sorted by issuer. Before that,
-// it puts the objects in the order in which istiod finds them: the waypoint's
-// namespace, the root namespace, then the namespaces of the services.
+// sortedJWTRules returns the JWT rules of the given RequestAuthentications,
+// sorted by issuer. Rules with the same issuer are in the order in which istiod
+// finds them: the waypoint's namespace, the root namespace, then the namespaces
+// of the services.
 func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithOwner {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {

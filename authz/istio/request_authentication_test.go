@@ -89,7 +89,8 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 }
 
 // TestInvalidRequestAuthenticationsAreRejected verifies the errors for invalid
-// objects. If an object's attachment is invalid, only that error is reported.
+// RequestAuthentication objects. If an object's selector or targetRefs are
+// invalid, only that error is reported.
 func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	valid := func() RequestAuthentication {
 		return parseRequestAuthentication(t, "default", helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}"}]`)

@@ -97,8 +97,9 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	return f, true
 }
 
-// headerPrincipalFunc returns a function that builds a principal for one value
-// of a request header. The argument is the header name in square brackets.
+// headerPrincipalFunc returns a function that builds an Envoy RBAC principal
+// matching one value of a request header. The argument is the header name in
+// square brackets, as in request.headers[name].
 func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
 		name, err := parseBracketedName(bracketed)
@@ -166,12 +167,11 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// regexLiteral prepares v for use as a literal in a regular expression. It
-// escapes v if quoted is true, which means that the istiod release escapes such
-// values. Older releases do not, so "." and "|" act as operators
-// (CVE-2026-39350). For an older release, regexLiteral returns v unchanged and
-// adds a note that recommends the fixed releases, which the argument since
-// lists.
+// regexLiteral prepares the policy value v for insertion into a regular
+// expression. It escapes v if escapesValues is true, which means that the
+// emulated istiod release does so. Older releases do not, so "." and "|" act as
+// operators (CVE-2026-39350). For those, regexLiteral returns v unchanged and
+// adds a note that recommends fixedReleases.
 func (t *ruleTranslator) regexLiteral(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || escapesValues {

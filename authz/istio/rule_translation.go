@@ -208,9 +208,9 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	return []M{or(list)}, nil
 }
 
-// dropValue records that istiod drops the value at path because of err. It
-// returns nil if the translation of the rule can continue without the value,
-// and otherwise the error that ends it.
+// dropValue records that istiod omits the policy value at the given field path
+// because of err. It returns nil if the rest of the rule can still be
+// translated, and otherwise the error that aborts the translation of the rule.
 func (t *ruleTranslator) dropValue(path string, err error) error {
 	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)

@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// sourceIPField sets the matcher of f, a field on the client's IP address, and
-// returns f. Inside a tunnel, the connection's peer is the proxy itself. istiod
-// therefore matches the tunnel's peer, which the tunnel listener stores in
-// filter state. Older releases match the connection's peer.
+// sourceIPField completes f, a policy field that tests the client's IP address,
+// with the function that builds its Envoy matcher, and returns f. Inside a
+// tunnel, the connection's peer is the proxy itself. istiod therefore matches
+// the tunnel's peer, which the tunnel listener stores in filter state. Older
+// releases match the connection's peer.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.matchesTunnelPeerIP() {
 		f.buildFieldMatchers = t.tunnelPeerPrincipals

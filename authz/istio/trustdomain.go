@@ -37,8 +37,9 @@ func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
 	return out
 }
 
-// expandTrustDomains replaces each of the mesh's trust domains in domains with
-// all of them, and removes duplicates.
+// expandTrustDomains returns the list domains with trust domain aliases
+// expanded. An entry that is the mesh's trust domain or one of its aliases is
+// replaced with the trust domain and all aliases. Duplicates are removed.
 func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
 	var out []string
 	add := func(d string) {

@@ -72,8 +72,9 @@ type policyListField struct {
 	values []string
 }
 
-// nonEmptyFields returns the names of the lists that have values, each prefixed
-// with path.
+// nonEmptyFields returns the names of the given policy fields that have at
+// least one value. Each name is prefixed with path, the location of the fields
+// in the policy.
 func nonEmptyFields(path string, lists []policyListField) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
@@ -111,8 +112,8 @@ func l4SourceFields(s *securityv1beta1.Source) []policyListField {
 	}
 }
 
-// httpFields returns the paths of the fields of r that a waypoint can evaluate
-// only for HTTP traffic.
+// httpOnlyFieldPaths returns the paths of the fields of r that a waypoint can
+// evaluate only for HTTP traffic.
 func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, to := range r.GetTo() {
 		out = append(out,
@@ -129,8 +130,8 @@ func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// clientFields returns the paths of the fields of r that identify the client of
-// a connection.
+// clientFieldPaths returns the paths of the fields of r that identify the
+// client of a connection.
 func clientFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)
@@ -143,8 +144,8 @@ func clientFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// ipFields returns the paths of the fields of r that test the source IP address
-// of the connection.
+// sourceIPFieldPaths returns the paths of the fields of r that test the source
+// IP address of the connection.
 func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
@@ -173,10 +174,11 @@ func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	})
 }
 
-// mayMatchGateway reports whether ztunnel may match r, a rule of a policy in
-// namespace, when the gateway g is the client. The gateway's addresses are
-// unknown, so address fields are assumed to match in an ALLOW rule and not to
-// match in a DENY rule.
+// mayMatchGateway reports whether the policy rule r may match, at a ztunnel, a
+// connection whose client is the gateway g. The policy is in the given
+// namespace, and allow reports whether its action is ALLOW. The gateway's
+// addresses are unknown, so address fields are assumed to match in an ALLOW
+// rule and not to match in a DENY rule.
 func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.identity()
 	client := ztunnelClient{ns, sa, namespace, allow}
@@ -257,7 +259,7 @@ func matchesWildcard(pattern, s string) bool {
 	return pattern == s
 }
 
-// checkRuleValues reports pitfalls in the values of the policy's rules:
+// reportRuleValuePitfalls reports pitfalls in the values of the policy's rules:
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
 func (e *enforcementQuery) reportRuleValuePitfalls() {

@@ -134,10 +134,11 @@ func canonicalize(path string) (string, bool) {
 	return string(out), ok
 }
 
-// escapeStrayPercent prevents the stray "%" at out[stray] from forming an
-// escape with characters that were decoded after it. For example, "%%34e"
-// becomes "%254e" instead of "%4e". The argument rest is the remaining input.
-// It returns the updated out.
+// escapeStrayPercent handles a "%" at out[percentIndex] that did not start a
+// valid escape in the input path. It prevents that "%" from forming an escape
+// with characters that were decoded after it. For example, "%%34e" becomes
+// "%254e" instead of "%4e". The slice out holds the normalized path so far, and
+// rest holds the unread input. The function returns the updated slice.
 func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
 	if percentIndex < 0 || percentIndex < len(out)-3 {
 		return out

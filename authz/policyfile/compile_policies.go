@@ -73,8 +73,9 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 	}
 }
 
-// serviceTarget returns the target for the Service that the application
-// implements.
+// serviceTarget returns the Kubernetes Service that the application implements,
+// as a manifest.Target. It determines which of the policies in set apply to the
+// application.
 func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 	choice := manifest.TargetOptions{TargetName: o.For}
 	if choice.TargetName == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
@@ -115,8 +116,9 @@ func inferNamespace(set *manifest.Set) (string, error) {
 	}
 }
 
-// sidecarTarget returns the target for the sidecar that the application's pods
-// would have in a mesh.
+// sidecarTarget describes the sidecar that the application's pods would have in
+// a mesh. Policies are compiled for this description, so that the application
+// enforces the same rules as that sidecar would.
 func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (istio.Target, error) {
 	t := target.Target
 	t.Gateway, t.Objects = istio.Object{}, nil

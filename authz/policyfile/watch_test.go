@@ -11,9 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestWatchSkipsPartiallyWrittenFile verifies that the watcher loads only
-// contents that two consecutive checks have seen. The first half of the file is
-// valid by itself, but lacks the DENY policy.
+// TestWatchSkipsPartiallyWrittenFile verifies that the watcher does not load a
+// half-written policy file, because it waits until two consecutive polls see
+// the same contents. In the test, the first half of the file is valid by itself
+// but lacks the DENY policy.
 func TestWatchSkipsPartiallyWrittenFile(t *testing.T) {
 	allow := func(paths string) string {
 		return policyYAML("shop", "allow", `{`+cartTargetRefs+`, rules: [{to: [{operation: {paths: [`+paths+`]}}]}]}`)

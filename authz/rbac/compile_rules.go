@@ -87,9 +87,10 @@ func (t *translatedRules) compile() (*authz.PolicySet, error) {
 	return authz.Compile(t.action, t.policies)
 }
 
-// policyNames returns the sorted, distinct policy names that a decision can
-// report. It omits the unnamed denials that a matcher tree produces when an
-// input is unavailable.
+// policyNames returns the sorted, distinct names of the policies in t, which
+// are the names that a decision can report. It omits the unnamed DENY rules
+// that are generated for a matcher tree to deny requests that lack a tested
+// attribute.
 func (t *translatedRules) policyNames() []string {
 	var names []string
 	for i := range t.policies {
@@ -134,9 +135,9 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translatedRules, error)
 	return t, nil
 }
 
-// runInParallel calls the function process on subranges that together cover [0,
-// n). If n is large, it uses one goroutine per CPU. It returns the error of the
-// lowest subrange that failed.
+// runInParallel splits the index range [0, n) into subranges and calls
+// process(from, to) for each. If n is large, it uses one goroutine per CPU. It
+// returns the error of the lowest subrange that failed.
 func runInParallel(n int, process func(from, to int) error) error {
 	const minParallel = 1_000
 	if n < minParallel {

@@ -69,17 +69,19 @@ type Filter struct {
 	logHintAlways, logHintOnMatch bool
 }
 
-// LogHint returns the access log hint for the enforced decision d, to be
-// written under [LogNamespace] and [LogKey]. The result ok reports whether the
-// hint should be written at all. Rules with action LOG always write it. A
-// matcher tree that contains a LOG action writes it whenever any of its actions
-// is reached.
+// LogHint returns the value of Envoy's access_log_hint metadata for the
+// enforced decision d. The hint marks a request for logging, and is written
+// under [LogNamespace] and [LogKey]. The result ok reports whether the hint
+// should be written at all. Rules with action LOG always write it. A matcher
+// tree that contains a LOG action writes it whenever any of its actions is
+// reached.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
 	return d.Action == authz.Log && d.Policy != "", f.logHintAlways || f.logHintOnMatch && d.Policy != ""
 }
 
-// Keys holds the two dynamic metadata keys for one decision, including their
-// prefix.
+// Keys holds the two dynamic metadata keys under which an RBAC filter writes a
+// decision: one for the name of the matching policy and one for the result.
+// Both include the configured stat prefix.
 type Keys struct {
 	// Policy is the key for the name of the matching policy. It is not written
 	// if no policy matched.
@@ -120,11 +122,11 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	return f, nil
 }
 
-// FromHTTPPerRoute compiles override, the configuration with which a route,
-// virtual host or weighted cluster replaces that of filter. It replaces both
-// the enforced and the shadow rules, so an override without an rbac field
-// enforces nothing on that route. The two stat prefixes default to those of
-// filter.
+// FromHTTPPerRoute compiles override, the RBAC configuration of a route,
+// virtual host or weighted cluster. The argument filter is the compiled RBAC
+// filter that it overrides. The override replaces both the enforced and the
+// shadow rules, so an override without an rbac field enforces nothing on that
+// route. The two stat prefixes default to those of filter.
 func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, error) {
 	if err := validateMessage(override); err != nil {
 		return nil, err

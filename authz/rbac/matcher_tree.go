@@ -48,8 +48,9 @@ func translateTree(m *matcherv3.Matcher, l filterLayer) (*translatedRules, error
 	return t.flattenedRules, nil
 }
 
-// addMatcher appends the rules for m. The argument path lists the conditions
-// under which the search reaches m.
+// addMatcher flattens the xDS matcher m into ordered rules, one for each action
+// in it, and appends them to t.flattenedRules. The argument path lists the
+// conditions that a request must meet to reach m from the root of the tree.
 func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxMatcherDepth {
 		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
@@ -165,10 +166,11 @@ func (t *matcherTreeFlattener) addAction(ext *corev3.TypedExtensionConfig, path 
 	return nil
 }
 
-// denyIfInputUnavailable appends an unnamed DENY rule for requests that satisfy
-// both the conditions in path and the clause unavailable. For those requests,
-// Envoy lacks the data to evaluate a condition and ends the search. The method
-// does nothing if that clause is nil.
+// denyIfInputUnavailable appends an unnamed DENY rule for requests that lack an
+// attribute that the matcher tree tests, such as a client certificate. Envoy
+// stops evaluating the tree for such requests. The clause unavailable
+// identifies them, and path lists the conditions for reaching the current node.
+// The method does nothing if unavailable is nil.
 func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
 		t.addRule(authz.Deny, "", extendConditionPath(path, unavailable))

@@ -301,8 +301,9 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 	return r
 }
 
-// interpretations returns the concrete requests that u may represent. An
-// unknown address may be any address or, as Envoy treats it, absent.
+// interpretations returns every unambiguous request that u may represent, with
+// a single value for each header and for the address. An unknown address may be
+// any address or, as Envoy treats it, absent.
 func (u ambiguousRequest) interpretations() []concreteRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
@@ -368,9 +369,10 @@ func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, acti
 	return "", 0, resultNoMatch
 }
 
-// candidateBranches returns the branches of m that are tried for p, in order,
-// with on_no_match last. It returns nil if the input of m is unavailable. A nil
-// element marks a list predicate whose data is unavailable.
+// candidateBranches returns the branches of the matcher m that Envoy would try
+// for the request p, in order, with on_no_match last. It returns nil if p has
+// no data for the attribute that m tests. A nil element marks a list predicate
+// for which p has no data.
 func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {

@@ -36,8 +36,8 @@ var extensionMessages = []proto.Message{
 	&sslv3.UriSanInput{}, &sslv3.DnsSanInput{}, &sslv3.SubjectInput{},
 }
 
-// noEffectFields lists the fields that have no effect, each with the reason why
-// ignoring it cannot allow a request.
+// noEffectFields lists the RBAC protobuf fields that the translation ignores,
+// each with the reason why ignoring it cannot allow a request.
 var noEffectFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
 	"xds.core.v3.TypedExtensionConfig.name":                                       "a label; the type says which extension it is",
@@ -50,8 +50,8 @@ var noEffectFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// sometimesNoEffectFields lists the fields that have no effect in some fixtures
-// but do in others.
+// sometimesNoEffectFields lists the RBAC protobuf fields whose removal changes
+// the translated policy in some fixtures but not in others.
 var sometimesNoEffectFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",

@@ -31,11 +31,12 @@ func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
 	return true
 }
 
-// fastValidate reports whether validateMessage would certainly accept rules. It
+// passesFastValidation reports whether rules certainly satisfies the protobuf
+// validation constraints and has no unknown fields. A false result is
+// inconclusive, and the caller must then run validateMessage. The function
 // performs both checks in a single pass over each policy, and checks many
 // policies in parallel. Each pass is expensive because 100,000 policies do not
-// fit in the CPU caches. As with fastCheckKnownFields, a false result is
-// inconclusive.
+// fit in the CPU caches.
 func passesFastValidation(rules *rbacv3.RBAC) bool {
 	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) ||
 		rules.GetAuditLoggingOptions() != nil {

@@ -13,9 +13,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// TestFastCheckCoversAllMessageFields verifies that these messages have no
-// message-typed fields other than those that fastCheckKnownFields either
-// traverses or treats as inconclusive.
+// TestFastCheckCoversAllMessageFields fails if an RBAC protobuf message gains a
+// nested message field that fastCheckKnownFields does not handle. That function
+// uses no reflection, so it must explicitly traverse each such field or treat
+// it as inconclusive.
 func TestFastCheckCoversAllMessageFields(t *testing.T) {
 	for want, m := range map[string]proto.Message{
 		"audit_logging_options policies":                                &rbacv3.RBAC{},

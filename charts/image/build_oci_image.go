@@ -128,9 +128,9 @@ func imageNameAnnotations(repository, version string) map[string]string {
 	}
 }
 
-// ociLayoutTarball returns a reproducible tarball of an OCI image layout whose
-// only entry is the argument top. If the Docker manifest is not nil, the
-// tarball is also a Docker archive.
+// ociLayoutTarball returns a reproducible tarball of an OCI image layout that
+// contains one image or image index, given by indexEntry. If the Docker
+// manifest is not nil, the tarball is also a Docker archive.
 func ociLayoutTarball(indexEntry mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {

@@ -335,8 +335,8 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	}
 }
 
-// TestLinkBeforeTargetIsRejected verifies that a hard link can refer only to an
-// earlier entry.
+// TestLinkBeforeTargetIsRejected verifies that writeTar returns an error if a
+// hard link would precede its target in the tar archive.
 func TestLinkBeforeTargetIsRejected(t *testing.T) {
 	err := writeTar(io.Discard, []tarEntry{{path: "a", linkTarget: "b"}, {path: "b"}}, time.Unix(0, 0))
 	if err == nil {

@@ -22,7 +22,8 @@ type apiSchema map[string]map[string]string
 // specMessageByKind maps each kind of resource to the message of its spec.
 type specMessageByKind map[string]string
 
-// loadAPI reads the API definitions.
+// loadAPI returns the fields of the Istio and Gateway API messages, and the
+// name of the spec message for each kind of resource.
 func loadAPI() (apiSchema, specMessageByKind) {
 	a, r := apiSchema{}, specMessageByKind{}
 	for _, m := range []proto.Message{
@@ -69,7 +70,8 @@ func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
 // mapFieldTypePrefix precedes the message name of a field that is a map.
 const mapFieldTypePrefix = "map of "
 
-// addGatewayAPIType is like addMessage for a Gateway API type.
+// addGatewayAPIType adds the fields of the Gateway API Go type t to the schema,
+// and returns the name under which the type is recorded.
 func (a apiSchema) addGatewayAPIType(t reflect.Type) string {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

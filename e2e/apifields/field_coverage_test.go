@@ -18,8 +18,10 @@ type fieldRow struct {
 	class, text string
 }
 
-// TestEveryFieldIsClassified fails for a field without a row, for a row without
-// a field, and for a row whose test does not set the field.
+// TestEveryFieldIsClassified verifies that testdata/fields.txt has a row for
+// every field of the Istio and Gateway APIs. It also fails for a row that names
+// no existing field, and for a row that cites a test which does not set the
+// field.
 func TestEveryFieldIsClassified(t *testing.T) {
 	a, kinds := loadAPI()
 	table := readFieldTable(t)

@@ -22,8 +22,9 @@ type CostGrowth struct {
 	CostBySize  [3]float64 `json:"cost"`
 }
 
-// A costGrowthBenchmark describes one line of the growth table. It names a Go
-// benchmark whose sub-benchmark names end in the input size.
+// A costGrowthBenchmark identifies a Go benchmark that shows how the cost of
+// one operation grows with its input size. The names of its sub-benchmarks end
+// in the input size.
 type costGrowthBenchmark struct {
 	description, pkg, benchmark, unit string
 }
@@ -138,7 +139,8 @@ func (l costGrowthBenchmark) parseOutput(text []byte) (CostGrowth, error) {
 	return g, nil
 }
 
-// checkCostGrowth returns a message for each cost whose growth factor exceeds
+// checkCostGrowth returns a failure message for each measured operation whose
+// cost grows too fast with its input size, that is, whose GrowthFactor exceeds
 // maxGrowthFactor.
 func (r *Report) checkCostGrowth() []string {
 	var bad []string

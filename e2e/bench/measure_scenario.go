@@ -19,8 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// A Lab is the environment for measurements. It holds the identities and the
-// loopback addresses that belong to this process.
+// A Lab is the environment in which proxies are benchmarked. It holds the
+// timing and CPU settings, and the mTLS identities and loopback addresses that
+// belong to this process.
 type Lab struct {
 	// Warmup is how long the load runs before a measurement, and
 	// MeasureDuration is the duration of the measurement.
@@ -40,8 +41,9 @@ type Lab struct {
 	loopbackAddr          func(host byte) netip.Addr
 }
 
-// NewLab returns a Lab with a new CA, a warm-up of one second and a window of
-// three seconds.
+// NewLab returns a benchmark environment with a new certificate authority. By
+// default, each scenario warms up for one second and is then measured for three
+// seconds.
 func NewLab() (*Lab, error) {
 	ca, err := testmesh.NewCA()
 	if err != nil {
@@ -143,8 +145,8 @@ type resourceUsage struct {
 }
 
 // Measure starts a proxy of kind s, checks that it responds correctly, and runs
-// the benchmark scenario row against it. It returns a [*SkipError] if the
-// scenario cannot be measured on this machine or with that proxy.
+// the benchmark scenario against it. It returns a [*SkipError] if the scenario
+// cannot be measured on this machine or with that proxy.
 func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
 	if scenario.customMeasure != nil {
 		return scenario.customMeasure(ctx, l, s, scenario)
@@ -152,8 +154,9 @@ func (l *Lab) Measure(ctx context.Context, s proxyproc.ProxyKind, scenario Scena
 	return l.measureOnCPUs(ctx, s, scenario, l.ProxyCPUs, false)
 }
 
-// measureOnCPUs runs row with the proxy pinned to cpus. If shared is true, the
-// load generator also runs on some of those CPUs.
+// measureOnCPUs runs the benchmark scenario with the proxy pinned to the given
+// CPUs. Set sharedWithLoad if the load generator also runs on some of those
+// CPUs.
 func (l *Lab) measureOnCPUs(
 	ctx context.Context, s proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
 ) (sample *Sample, err error) {

@@ -16,10 +16,10 @@ func PerformanceGoals() []PerformanceTarget {
 	}
 }
 
-// httpOverheadTarget returns a performance target for the CPU time per HTTP
-// request in the benchmark scenario named by row. The time is relative to the
-// scenario named by floor, which sends the same bytes through the same tunnels
-// as plain TCP. The ratio varies little between machines.
+// httpOverheadTarget returns a performance target that limits the CPU time per
+// request in the benchmark named httpScenario. The limit is a multiple of the
+// CPU time in tcpScenario, which sends the same bytes through the same tunnels
+// as plain TCP. That ratio varies little between machines.
 func httpOverheadTarget(description, httpScenario, tcpScenario string, limit float64) PerformanceTarget {
 	of := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {

@@ -41,8 +41,9 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// TargetSlackFraction is the fraction by which a result may miss its target in
-// a short run, which may take place on any machine.
+// TargetSlackFraction is the fraction by which a benchmark result may miss its
+// performance target when the check is lenient. Short runs use this tolerance
+// because they may take place on any machine.
 const TargetSlackFraction = 1.0 / 3
 
 // PerformanceTargets returns all targets in the order in which the report lists
@@ -205,9 +206,9 @@ func extraCPUPerRequest(scenarioName, than, proxyName string) func(summaryLookup
 	}
 }
 
-// telemetryOverhead returns a function that computes the subject's CPU time per
-// request with telemetry on, relative to telemetry off. A stock Envoy has no
-// Istio metrics, so its value covers only access logs and tracing.
+// telemetryOverhead returns a function that computes the named proxy's CPU time
+// per request with telemetry on, relative to telemetry off. A stock Envoy has
+// no Istio metrics, so its value covers only access logs and tracing.
 func telemetryOverhead(proxyName string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
 		a, b := f(ScenarioTelemetryOn, proxyName), f(ScenarioTelemetryOff, proxyName)
@@ -227,9 +228,10 @@ func stalledLatencyRatio(proxyName string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-// highLatencyTarget returns a target for the transfer time in row, relative to
-// the same transfer without a proxy. The limit allows for flow-control windows
-// that must grow twice, once on each side of the proxy.
+// highLatencyTarget returns a performance target for the transfer time in the
+// named benchmark scenario, relative to the same transfer without a proxy. The
+// limit allows for flow-control windows that must grow twice, once on each side
+// of the proxy.
 func highLatencyTarget(description, scenarioName string) PerformanceTarget {
 	get := func(proxyName string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
@@ -264,8 +266,9 @@ type TargetOutcome struct {
 	Met, WithinSlack bool
 }
 
-// EvaluateTargets evaluates targets against the report. If the rows of a target
-// were not measured, both Measured and Met are false in its outcome.
+// EvaluateTargets compares the report's measurements with the given performance
+// targets and returns one outcome for each. If the benchmark scenarios of a
+// target were not measured, both Measured and Met are false in its outcome.
 func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 	find := func(scenarioName, proxyName string) Summary {
 		i := slices.IndexFunc(r.Summary, func(s Summary) bool {
@@ -298,9 +301,9 @@ func (r *Report) EvaluateTargets(targets []PerformanceTarget) []TargetOutcome {
 
 // CheckTargets returns a message for each performance target that is missed or
 // has no measurement, and for each cost that grows too fast with its input
-// size. It considers only targets whose scenarios are all in the argument rows.
-// If slack is true, values may miss their target by a third, and noisy targets
-// are ignored.
+// size. It skips targets that depend on a benchmark outside the given
+// scenarios. If allowSlack is true, values may miss their target by a third,
+// and targets marked Noisy are ignored.
 func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 	bad := r.checkCostGrowth()
 	for _, o := range r.missedTargets(scenarios, allowSlack) {
@@ -314,8 +317,9 @@ func (r *Report) CheckTargets(scenarios []Scenario, allowSlack bool) []string {
 	return bad
 }
 
-// ScenariosMissingTargets returns those of the given benchmark scenarios that
-// belong to a missed performance target.
+// ScenariosMissingTargets returns those of the given benchmark scenarios whose
+// results miss a performance target. If allowSlack is true, values may miss
+// their target by a third, and targets marked Noisy are ignored.
 func (r *Report) ScenariosMissingTargets(scenarios []Scenario, allowSlack bool) []Scenario {
 	missed := r.missedTargets(scenarios, allowSlack)
 	return slices.DeleteFunc(slices.Clone(scenarios), func(scenarioName Scenario) bool {

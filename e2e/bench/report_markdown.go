@@ -71,8 +71,9 @@ func (r *Report) writeTargetOutcomes(p func(string, ...any), targets []Performan
 	}
 }
 
-// formatRoundCount returns the number of rounds that were run. The result is a
-// range if rows with missed targets were given extra rounds.
+// formatRoundCount returns, as text, how many times each benchmark scenario was
+// measured. The result is a range if scenarios that missed a performance target
+// were measured additional times.
 func (r *Report) formatRoundCount() string {
 	least, most := 0, 0
 	for i, s := range r.Summary {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A Report holds all results of a run. It is saved as JSON.
+// A Report holds all results of one run of the proxy benchmarks. It is saved as
+// JSON.
 type Report struct {
 	Machine        Machine      `json:"machine"`
 	ProxyNames     []string     `json:"subjects"`
@@ -19,10 +20,11 @@ type Report struct {
 	Skipped []*SkipError `json:"left_out,omitempty"`
 }
 
-// A Summary holds the results of one row for one proxy: the medians of its
-// rounds, and the medians of its per-round ratios to the reference proxy. Each
-// ratio compares two consecutive measurements from the same round, so a machine
-// whose speed changes from minute to minute affects both alike.
+// A Summary holds the results of one benchmark scenario for one proxy. It
+// contains the medians over all rounds, and the medians of the per-round ratios
+// to the reference proxy. Each ratio compares two consecutive measurements from
+// the same round, so a machine whose speed changes from minute to minute
+// affects both alike.
 type Summary struct {
 	Scenario         string  `json:"row"`
 	ProxyName        string  `json:"subject"`
@@ -37,8 +39,8 @@ type Summary struct {
 	samples []*Sample
 }
 
-// RoundCount returns the number of samples that r holds for the benchmark
-// scenario named by row and the proxy named by subject.
+// RoundCount returns how many times the named benchmark scenario has been
+// measured with the named proxy.
 func (r *Report) RoundCount(scenarioName, proxyName string) int {
 	n := 0
 	for _, s := range r.Samples {
@@ -105,9 +107,9 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// reportedMemory returns the memory usage to report for s, in bytes. This is
-// the peak if the row transferred bodies, because usage during the transfer
-// matters there, and the resident memory otherwise.
+// reportedMemory returns the proxy's memory usage to report for the sample s,
+// in bytes. For a scenario that transfers bodies it is the peak usage, because
+// usage during the transfer matters there. Otherwise it is the resident memory.
 func reportedMemory(s *Sample) int64 {
 	if s.GigabitsPerSecond > 0 {
 		return s.Memory.Peak

@@ -99,8 +99,8 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}
 }
 
-// TestTargetsHaveRows verifies that the rows of every target and goal exist and
-// belong to the default set.
+// TestTargetsHaveRows verifies that every benchmark scenario that a performance
+// target or goal refers to exists and runs by default.
 func TestTargetsHaveRows(t *testing.T) {
 	usual, err := SelectScenarios("", ScenarioSetDefault)
 	if err != nil {

@@ -19,7 +19,8 @@ const (
 
 // MeasureRetainedMemory measures how much memory the proxy retains after
 // clients with idle tunnels disconnect. It waits up to a minute for the memory
-// to be released. The result is a line of the growth table.
+// to be released. The result shows how the retained memory grows with the
+// number of tunnels.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.ProxyKind) (CostGrowth, error) {
 	g := CostGrowth{
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
@@ -64,8 +65,8 @@ func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 }
 
 // waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
-// resident memory to return to start. It returns the remaining excess in MB,
-// but never less than memoryNoiseMB.
+// resident memory to return to the given baseline. It returns the remaining
+// excess in MB, but never less than memoryNoiseMB.
 func (s *measurement) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
 	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
 		m, err := proxyproc.MemoryOf(s.proxy.PID())

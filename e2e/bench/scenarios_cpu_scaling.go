@@ -41,9 +41,9 @@ func cpuScalingScenarios() []Scenario {
 	}}
 }
 
-// measureTwoCoreSpeedup runs row with the proxy on one CPU and then on two, one
-// of which may be shared with the load generator. It returns the two-CPU
-// sample, with TwoCoreSpeedup set.
+// measureTwoCoreSpeedup runs the benchmark scenario with the proxy on one CPU
+// and then on two, one of which may be shared with the load generator. It
+// returns the two-CPU sample, with TwoCoreSpeedup set.
 func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
 	one, two, ok := l.chooseScalingCPUs()
 	if !ok {

@@ -100,10 +100,11 @@ func smallRequestsDuringDownloads(
 	}
 }
 
-// checkNotStarved sends small requests on t for one second, while the downloads
-// fill all available buffers and windows. It returns a *SkipError if a request
-// gets no response, because a proxy that lets the downloads use the whole
-// window cannot be measured.
+// checkNotStarved verifies that small requests on the tunnel t still get
+// responses while large downloads fill all buffers and flow-control windows. It
+// sends requests for one second. If one gets no response, it returns a
+// *SkipError, because a proxy that lets the downloads use the whole window
+// cannot be measured.
 func (s *measurement) checkNotStarved(t *load.Tunnel) error {
 	const filling, timeout = time.Second, 3 * time.Second
 	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {

@@ -154,8 +154,8 @@ func (s *measurement) recordThroughput(size int64) {
 	s.sample.CPUMicrosPerMegabyte = s.sample.CPUMicrosPerReq / (float64(size) / 1e6)
 }
 
-// defaultRequest returns the GET request that rows send unless they need a
-// special one, such as a download.
+// defaultRequest returns the GET request that benchmark scenarios send unless
+// they need a special one, such as a download.
 func defaultRequest(t load.Target) *load.Request {
 	return t.NewGetRequest("/", backend.DefaultBodyLength)
 }

@@ -41,16 +41,18 @@ func telemetryScenarios() []Scenario {
 		})
 }
 
-// telemetrySinks holds the receivers of the proxy's access log and spans. A
-// receiver is nil if the row does not use it.
+// telemetrySinks holds the receivers that count the proxy's access log lines
+// and trace spans during a benchmark. A receiver is nil if the scenario does
+// not use it.
 type telemetrySinks struct {
 	accessLogLines *sink.LineCounter
 	spans          *sink.SpanCounter
 	samplePercent  float64 // percentage of requests that are traced
 }
 
-// startTelemetrySinks starts the telemetry receivers that row needs and
-// configures setup to use them.
+// startTelemetrySinks starts the access log and span receivers that the
+// benchmark scenario needs, and points the proxy configuration in setup at
+// them.
 func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup) (*telemetrySinks, error) {
 	var t telemetrySinks
 	var err error

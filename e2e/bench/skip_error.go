@@ -14,8 +14,8 @@ func (e *SkipError) Error() string {
 	return "row " + e.Scenario + " is left out for " + e.ProxyName + ": " + e.Reason
 }
 
-// RecordSkip adds e to the report's skipped rows, unless an earlier round has
-// already added an equal error.
+// RecordSkip adds e to the report's list of benchmark scenarios that could not
+// be measured, unless an earlier round has already added an equal error.
 func (r *Report) RecordSkip(e *SkipError) {
 	if !slices.ContainsFunc(r.Skipped, func(o *SkipError) bool { return *o == *e }) {
 		r.Skipped = append(r.Skipped, e)

@@ -37,8 +37,9 @@ func hasSVGPathExpr(selector string) string {
 	return fmt.Sprintf(`document.querySelector(%q)?.getAttribute("d")`, selector)
 }
 
-// checkPageLayouts verifies that the page fits wide and narrow windows in both
-// themes, and that the denied column is visible.
+// checkPageLayouts verifies that the admin UI fits wide and narrow browser
+// windows in both color themes, and that the column for denied requests is
+// visible.
 func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	for _, width := range []int64{1280, 390} {
@@ -74,8 +75,9 @@ func sendRepeatedly(t *testing.T, d demoURLs, services ...string) {
 	}()
 }
 
-// TestChartsAndMap uses a real waypoint with three Services: one works, one
-// denies every request, and one starts to fail after a push.
+// TestChartsAndMap verifies the traffic charts and the service map of the admin
+// UI. It uses a real waypoint with three Services: one works, one denies every
+// request, and one starts to fail after a configuration push.
 func TestChartsAndMap(t *testing.T) {
 	manifests, err := os.ReadFile("testdata/shop.yaml")
 	if err != nil {
@@ -129,8 +131,9 @@ func TestChartsAndMap(t *testing.T) {
 	}
 }
 
-// largeMeshResponses returns the responses of a waypoint with 1,100 Services,
-// 40 callers and a full history.
+// largeMeshResponses returns stub responses of the admin API, keyed by URL
+// path. They describe a waypoint with 1,100 Services, 40 callers and a full
+// traffic history.
 func largeMeshResponses(t *testing.T) map[string]string {
 	type object = map[string]any
 	now := time.Now()
@@ -209,8 +212,9 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 	}
 }
 
-// TestRatesAfterRestart verifies that the totals of a restarted proxy are not
-// subtracted from those of the previous process.
+// TestRatesAfterRestart verifies that the admin UI computes correct request
+// rates after the proxy restarts. It must not take the difference between the
+// counters of the new process and those of the previous one.
 func TestRatesAfterRestart(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))

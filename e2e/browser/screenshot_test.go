@@ -11,8 +11,9 @@ import (
 
 var screenshotFile = flag.String("screenshot", "", "file to write the README's screenshot to")
 
-// TestScreenshot sets up the scene of the README's screenshot, with allowed,
-// denied and failing requests. It saves the image if -screenshot is set.
+// TestScreenshot sends allowed, denied and failing requests to the demo, so
+// that the admin UI shows the content of the README's screenshot. It saves the
+// image if -screenshot is set.
 func TestScreenshot(t *testing.T) {
 	d := startDemo(t, "--traffic")
 	ctx, scriptErrors := startBrowser(t)

@@ -106,8 +106,10 @@ func findVolume(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 	return corev1.Volume{}
 }
 
-// TestAgentAcceptsRenderedPod verifies that the agent accepts the pod of every
-// example without warnings, and derives the identity that the chart specifies.
+// TestAgentAcceptsRenderedPod renders the Helm chart with each example values
+// file. It verifies that the waypoint's startup code accepts the resulting
+// pod's environment and arguments without warnings, and derives the identity
+// that the chart specifies.
 func TestAgentAcceptsRenderedPod(t *testing.T) {
 	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {

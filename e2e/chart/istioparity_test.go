@@ -144,9 +144,10 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	}
 }
 
-// TestIstiodIsManagedRuleUnchanged checks the source of the rule by which
-// istiod decides to deploy a Gateway itself. If the rule changes, the chart's
-// Gateways may need to change too.
+// TestIstiodIsManagedRuleUnchanged fails if the Istio source code changes that
+// decides whether istiod creates a Deployment for a Gateway. The chart's
+// Gateways rely on that logic to stop istiod from doing so, and may need to
+// change with it.
 func TestIstiodIsManagedRuleUnchanged(t *testing.T) {
 	raw, err := os.ReadFile(filepath.Join(istioDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
 	if err != nil {

@@ -40,9 +40,8 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	}
 }
 
-// unchangedValuePaths returns the paths of the Helm values that the map changed
-// does not override. These are the values in defaults that are missing from
-// that map or have the same value there.
+// unchangedValuePaths returns the paths of the Helm values in defaults that are
+// either missing from overrides or have the same value there.
 func unchangedValuePaths(path string, defaults, overrides any) (paths []string) {
 	d, ok := defaults.(map[string]any)
 	if c, both := overrides.(map[string]any); ok && both && len(d) > 0 {

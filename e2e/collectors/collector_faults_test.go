@@ -160,8 +160,8 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	}
 }
 
-// testCollectorSlow verifies that a slow collector receives all spans, because
-// the batches grow.
+// testCollectorSlow verifies that a trace collector that responds slowly still
+// receives all spans, because the waypoint then sends more spans per batch.
 func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
 	before, received := readSpanCounts(t, m), p.spanCount()
 	p.start(t, behaviorSlow)

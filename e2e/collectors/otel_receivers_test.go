@@ -113,8 +113,9 @@ func startReceiver(
 	return parts, nil
 }
 
-// forwardingImage returns a container image that relays each connection to
-// targetAddr. It is used for servers that open their own listener.
+// forwardingImage returns a simulated pod application that relays each
+// connection to targetAddr. It lets a server that opens its own listener appear
+// as a pod in the fake mesh.
 func forwardingImage(targetAddr string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {

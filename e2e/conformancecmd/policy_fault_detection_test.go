@@ -78,8 +78,10 @@ spec:
   - to: [{operation: {paths: ["/cart/internal/*"]}}]
 `
 
-// policyFaults lists replacements in declaredManifests. Each simulates a
-// waypoint that enforces something other than the declared policies.
+// policyFaults lists text replacements that introduce an error into the
+// policies of declaredManifests. Each simulates a waypoint that enforces
+// something other than the declared policies, which "waypoint conformance" must
+// detect.
 var policyFaults = []struct{ name, old, new string }{
 	{"none", "", ""},
 	{"every policy is left out", readOnlyPolicy + denyInternalPolicy, ""},
@@ -121,9 +123,9 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	}
 }
 
-// TestTCPPolicyFaultsAreFound tests the command on a port without HTTP. The
-// command has no admin port here, so it cannot learn why a connection was
-// reset.
+// TestTCPPolicyFaultsAreFound verifies that "waypoint conformance" detects
+// wrongly enforced policies on a TCP port. The command has no access to the
+// admin port here, so it cannot learn why a connection was reset.
 func TestTCPPolicyFaultsAreFound(t *testing.T) {
 	const policy = `
 ---

@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A failureTable is one file of testdata. It holds a mesh, the manifests to
-// apply once the mesh is running, and the expected failures.
+// A failureTable is a parsed test data file that describes request failures and
+// how the waypoint must report them. It holds a mesh, the manifests to apply
+// once the mesh is running, and the expected failures.
 type failureTable struct {
 	meshConfig, manifests string
 	manifestsAfterStart   string

@@ -33,8 +33,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// TestFailureReportsAgree verifies, for each row in testdata, that the client's
-// status, the log, /top and the metrics report the same cause and the same
+// TestFailureReportsAgree provokes each request failure that is described in
+// testdata. It verifies that the client's status, the log, the /top admin
+// endpoint and the metrics report the same cause and the same troubleshooting
 // hint.
 func TestFailureReportsAgree(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -91,9 +92,9 @@ type observedMesh struct {
 	admin *admin.Server
 }
 
-// checkFailureReports returns an error that names the first source that does
-// not report the failure as r describes it. The sources are the log, /top and
-// the metrics.
+// checkFailureReports verifies that the waypoint's log, its /top admin endpoint
+// and its metrics all report the request failure that r describes. The error
+// names the first of them that does not.
 func (w *observedMesh) checkFailureReports(r *failureCase) error {
 	var top admin.TopSnapshot
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {

@@ -37,9 +37,9 @@ func (w *observedMesh) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 	return watcher.Requests
 }
 
-// checkServiceAttribution verifies that the tapped requests and the per-route
-// counts show the request of the failure case r under the Service that the
-// client called.
+// checkServiceAttribution verifies that the failed request of r is attributed
+// to the Service that the client called. It checks both the live request feed,
+// which the channel delivers, and the per-route request counts.
 func (w *observedMesh) checkServiceAttribution(t *testing.T, r *failureCase, live <-chan *tap.Request) {
 	t.Helper()
 	host := func(service string) string {

@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// compareOutcomes evaluates the request view with package authz and compares
-// the outcome with Envoy's. If the outcomes differ deliberately, it returns the
-// exceptions that explain the difference. Otherwise, the result difference
-// describes the mismatch, or is empty if the outcomes agree.
+// compareOutcomes evaluates a request with package authz and compares the
+// outcome with Envoy's. If the outcomes differ by design, it returns the
+// documented deviations from Envoy that explain the difference. If they differ
+// for any other reason, the string result describes the mismatch. It is empty
+// if the outcomes agree.
 func compareOutcomes(
 	s *pair.PolicySet, c *pair.CompiledPolicySet, request *authz.Request, envoy pair.ChainOutcome, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
@@ -29,11 +30,12 @@ func compareOutcomes(
 	return exceptions, ""
 }
 
-// explainDifference returns the deliberate exceptions that account for the
-// difference between the outcome of package authz (the argument ours) and that
-// of Envoy. It returns false unless the oracle matches Envoy without exceptions
-// and matches authz with all of them. Each returned exception changes the
-// oracle's outcome.
+// explainDifference returns the documented deviations from Envoy that account
+// for the difference between authzOutcome and Envoy's outcome. It uses the
+// reference evaluator in package oracle, in which each deviation can be enabled
+// separately. It returns false unless that evaluator matches Envoy with no
+// deviations and matches package authz with all of them. Each returned
+// deviation changes the evaluator's outcome.
 func explainDifference(
 	s *pair.PolicySet, request *authz.Request, authzOutcome, envoy pair.ChainOutcome,
 ) (oracle.EnvoyDeviation, bool) {

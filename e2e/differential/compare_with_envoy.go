@@ -31,7 +31,8 @@ type Failure struct {
 	Description string
 }
 
-// A Report holds the statistics and failures of a differential run.
+// A Report holds the statistics and failures from comparing the decisions of
+// package authz with those of Envoy on generated policies and requests.
 type Report struct {
 	ComparisonCount, PolicySetCount int
 	// DeniedCount is the number of requests that Envoy denied.
@@ -227,8 +228,9 @@ func (r *Report) recordComparison(
 	})
 }
 
-// recordFailure counts a failure. It keeps only the first of consecutive
-// failures for one set, because they often have the same cause.
+// recordFailure counts an unexplained difference between package authz and
+// Envoy. Of consecutive failures for one policy set it keeps only the first,
+// because they often have the same cause.
 func (r *Report) recordFailure(s *pair.PolicySet, request *pair.Request, c *pair.ConnSpec, description string) {
 	r.withLock(func() {
 		if r.FailureCount++; len(r.Failures) < maxFailures &&

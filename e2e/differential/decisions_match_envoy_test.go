@@ -35,8 +35,10 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 	}
 }
 
-// TestTCPDecisionsMatchEnvoy compares only a twentieth of the requested number
-// of pairs, because each TCP session needs a new connection.
+// TestTCPDecisionsMatchEnvoy verifies that package authz and Envoy make the
+// same decisions for TCP connections. It runs only a twentieth of the
+// comparisons that the -pairs flag specifies, because each one needs a new
+// connection.
 func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()

@@ -25,8 +25,9 @@ var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from hos
 	"location etag vary x-envoy-original-dst-host " +
 	"sec-websocket-key x-amzn-trace-id x-cloud-trace-context x-ot-span-context x-envoy-original-method x-a")
 
-// TestInlineHeadersMatchEnvoy verifies, for each header, that the oracle and
-// authz agree with Envoy on whether repeated lines are joined into one.
+// TestInlineHeadersMatchEnvoy sends repeated request headers to a real Envoy.
+// It verifies that package authz and the reference evaluator in package oracle
+// both predict which headers Envoy joins into one line.
 func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
 	var sets []*pair.PolicySet

@@ -59,8 +59,9 @@ func (f *Failure) FormatFixture(listenPort uint16) string {
 	return formatFixture(f.PolicySet, f.Request, view)
 }
 
-// ShrinkTCP is like [Failure.Shrink] for a TCP session. It starts a new Envoy
-// for each round.
+// ShrinkTCP reduces the policy set and request of a failed TCP comparison to
+// the smallest ones it finds for which package authz and Envoy still differ.
+// Unlike [Failure.Shrink], it starts a new Envoy for each round.
 func (f *Failure) ShrinkTCP(ctx context.Context) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {

@@ -9,9 +9,10 @@ import (
 // the "meanwhile" option sends in the background.
 const maxBackgroundRequests = 20000
 
-// startBackgroundRequests runs a fixture request that has the "meanwhile" or
-// "aside" option on a separate client, while the fixture continues with the
-// next line.
+// startBackgroundRequests starts sending the request r on a separate client and
+// returns immediately, so that the test file continues with its next line. It
+// handles request lines with the option "meanwhile" (repeat until the test
+// ends) or "aside" (send once).
 func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 	if x.stopBackground == nil {
 		x.stopBackground = make(chan struct{})

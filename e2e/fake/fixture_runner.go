@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A fixtureRunner executes a fixture against a mesh.
+// A fixtureRunner executes a fixture, which is a text file of manifests,
+// requests and expected outcomes, against a simulated mesh.
 type fixtureRunner struct {
 	t               testing.TB
 	mesh            *Mesh
@@ -154,10 +155,10 @@ func (m *Mesh) Do(t testing.TB, line string) {
 	}
 }
 
-// checkUnsupportedConfig fails the test for every problem in the
-// unsupported-configuration report that the fixture does not expect. The
-// problems are fields that fail closed, fields that are reported without a
-// reason, and resources that reject all traffic or are held back.
+// checkUnsupportedConfig fails the test if the waypoint reports unsupported
+// configuration that the test file does not expect. It checks for fields that
+// make the proxy fail closed, fields that are reported without a reason, and
+// xDS resources that reject all traffic or are not applied.
 func (x *fixtureRunner) checkUnsupportedConfig() {
 	x.t.Helper()
 	if isTestingRealEnvoy() { // Envoy has no census
@@ -322,9 +323,9 @@ func (r *fixtureRequest) expectations() []expectation {
 	return slices.DeleteFunc(slices.Clone(r.want), func(e expectation) bool { return e.key == "envoy" })
 }
 
-// checkFailureLog waits until the proxy's log contains the lines of the
-// fixture's log section. It ignores how long a client waited before it
-// disconnected, because that depends on the machine.
+// checkFailureLog waits until the proxy has logged the request failures that
+// the test file lists in its "log" section. It ignores how long a client waited
+// before it disconnected, because that depends on the machine.
 func (x *fixtureRunner) checkFailureLog() {
 	deadline := time.Now().Add(20 * time.Second) // the log is limited to 2 lines per second
 	for _, want := range x.fixture.wantLog {

@@ -20,12 +20,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// TestProxyPathDecisionsMatchMesh verifies the decisions that the policy tools
-// predict for each proxy on a request's path. It compares them with the
-// waypoint, configured by a real istiod, and with the rules that istiod sends
-// to the destination pod's ztunnel. The policies are generated: some target the
-// Service, and some select its pods. Fixed policies apply to all traffic
-// through the waypoint, to all waypoints, and to all pods in the namespace.
+// TestProxyPathDecisionsMatchMesh verifies the authorization decisions that
+// package proxypath predicts for each proxy that a request passes through. It
+// compares them with those of a waypoint that a real istiod has configured, and
+// with the rules that istiod sends to the destination pod's ztunnel.
+//
+// The policies are generated: some target the Service, and some select its
+// pods. Fixed policies apply to all traffic through the waypoint, to all
+// waypoints, and to all pods in the namespace.
 func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	t.Parallel()
 	const services = 24

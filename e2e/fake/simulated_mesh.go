@@ -243,9 +243,9 @@ func podSourceAddr(podIP string) *net.TCPAddr {
 	return &net.TCPAddr{IP: net.ParseIP("127." + strings.TrimPrefix(podIP, "10."))}
 }
 
-// DialContext connects to the loopback socket behind the virtual pod address.
-// For an address without a listener, it simulates a refused connection, an
-// unreachable host or a dead node.
+// DialContext connects to a simulated pod address by dialing the loopback
+// socket that is registered for it. For an address without a listener, it
+// simulates a refused connection, an unreachable host or a dead node.
 func (m *Mesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	m.mu.Lock()
 	real, ok := m.loopbackByVirtualAddr[address]

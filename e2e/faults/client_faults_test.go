@@ -25,8 +25,9 @@ func init() {
 	}}
 }
 
-// clientConnScenario returns a scenario that injects a fault between a client's
-// ztunnel and the waypoint, either on connect or during the second request.
+// clientConnScenario returns a test scenario that injects a network fault
+// between a client's ztunnel and the waypoint. The timing selects whether the
+// fault occurs on connect or during the second request.
 func clientConnScenario(timing faultTiming) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
@@ -47,9 +48,10 @@ func clientConnScenario(timing faultTiming) faultScenario {
 	}
 }
 
-// partialRequestScenario returns a fault scenario in which the client sends
-// only the prefix of a request. Depending on the fault, the client then stops,
-// slowly sends the string rest, or sends the string invalid.
+// partialRequestScenario returns a test scenario in which the client sends only
+// the beginning of a request, given as prefix. The injected fault determines
+// how the client continues. It either stops, slowly sends the remaining bytes
+// in the argument rest, or sends the malformed bytes in the argument invalid.
 func partialRequestScenario(prefix, rest, invalid string) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

@@ -152,9 +152,10 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 	}
 }
 
-// startupFaultScenario returns a scenario that starts a new waypoint while the
-// relay chosen by selectRelay has a fault. The elapsed time of the outcome is
-// measured from the end of the fault.
+// startupFaultScenario returns a test scenario that starts a new waypoint while
+// its connection to a peer, such as istiod, has a network fault. The function
+// selectRelay returns the relay in front of that peer. The elapsed time of the
+// outcome is measured from the end of the fault.
 func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *faultRelay) faultScenario {
 	return func(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A faultCase is one row of the fault matrix in cells.md.
+// A faultCase is one row of the table in cells.md. It names a peer of the
+// waypoint, the stage at which a fault occurs and the kind of fault, together
+// with the result that a client must see and how soon.
 type faultCase struct {
 	peer, stage, fault     string
 	wantResult             string // the result that the client must see
@@ -94,8 +96,9 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxImmediateDelay, nil
 }
 
-// checkOutcome returns an error if o does not match the row. The busy argument
-// is the delay that machine load may have added.
+// checkOutcome returns an error unless the client's outcome o has the result
+// and the elapsed time that c expects. loadDelay is the extra time that is
+// tolerated because other processes may have slowed the machine.
 func (c faultCase) checkOutcome(o clientOutcome, loadDelay time.Duration) error {
 	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
 		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,

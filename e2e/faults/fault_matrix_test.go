@@ -9,10 +9,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestFaultMatrix verifies every row of the fault matrix in cells.md. Each
-// faulty peer, such as an endpoint or istiod, gets a separate waypoint, which
-// also serves continuous requests to a neighbor service that the faults must
-// not affect. Afterward, the waypoint must not hold more resources than before.
+// TestFaultMatrix injects each fault that is listed in cells.md and verifies
+// the result that a client sees. Each faulty peer, such as an endpoint or
+// istiod, gets a separate waypoint. That waypoint also serves continuous
+// requests to another service, which the faults must not affect. Afterward, the
+// waypoint must not hold more goroutines, file descriptors or memory than
+// before.
 func TestFaultMatrix(t *testing.T) {
 	cells := readFaultMatrix(t)
 	machineLoad.start(t)

@@ -278,8 +278,9 @@ func writeSlowly(c net.Conn, b []byte) error {
 	return nil
 }
 
-// apply performs the fault on c in place of the data that was meant for the
-// waypoint.
+// apply injects the fault into c, a connection to the waypoint, instead of
+// delivering the peer's data. For example, it resets the connection or writes
+// garbage.
 func (t *activeFault) apply(c net.Conn) {
 	switch t.kind {
 	case faultClose:

@@ -59,9 +59,9 @@ func (m *loadMonitor) start(t *testing.T) {
 // probeInterval is how long the monitor sleeps between probes.
 const probeInterval = 20 * time.Millisecond
 
-// sleepAndRecordDelay sleeps for probeInterval and records by how much it
-// overslept. The monitor spends nearly all of its time here, so this is where a
-// stall of the process shows up.
+// sleepAndRecordDelay sleeps for probeInterval and records how much longer than
+// that the sleep took. The monitor is asleep nearly all the time, so a stall of
+// the whole process usually appears as a late wake-up.
 func (m *loadMonitor) sleepAndRecordDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()

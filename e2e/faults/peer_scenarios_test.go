@@ -25,8 +25,8 @@ type faultyPeer struct {
 	sequential bool
 }
 
-// faultyPeers holds, by name, the peers and resources that the fault matrix in
-// cells.md lists as parties.
+// faultyPeers maps the name of each peer or resource in cells.md, such as an
+// endpoint, to the test scenarios that inject faults into it.
 var faultyPeers = map[string]faultyPeer{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
 		scenarios: map[string]faultScenario{
@@ -57,10 +57,10 @@ var faultyPeers = map[string]faultyPeer{
 	}},
 }
 
-// podFaultScenario returns a scenario that injects a fault into the connection
-// to pod while a client requests path from service. The argument when sets the
-// timing of the fault, except that "connection refused" always occurs on
-// connect.
+// podFaultScenario returns a test scenario that injects a fault into the
+// waypoint's connection to the named pod while a client requests path from
+// service. The fault occurs at the given timing, except that "connection
+// refused" always occurs on connect.
 func podFaultScenario(pod, service, path string, timing faultTiming) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

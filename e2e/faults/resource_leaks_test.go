@@ -55,9 +55,10 @@ func (s *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
 	return h, nil
 }
 
-// warmUp takes a first measurement so that the waypoint allocates the
-// long-lived resources that measuring needs, such as connections to its other
-// ports.
+// warmUp measures the waypoint's goroutines, file descriptors and memory once,
+// before the baseline is taken. Measuring makes the waypoint allocate
+// long-lived resources, such as connections to its other ports, which would
+// otherwise look like leaks.
 func (s *faultTestMesh) warmUp() error {
 	_, err := s.measureResourceUsage()
 	return err
@@ -85,9 +86,9 @@ func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 	return h
 }
 
-// checkNoLeaks fails the test if the waypoint keeps holding more resources than
-// in baseline. Until its upstream connections are dropped, the waypoint may
-// have one extra connection to each pod.
+// checkNoLeaks fails the test if the waypoint's goroutines, file descriptors or
+// memory stay above the given baseline. Until its upstream connections are
+// dropped, the waypoint may have one extra connection to each pod.
 func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	t.Helper()
 	s.clientPool.Close()

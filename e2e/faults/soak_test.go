@@ -137,9 +137,9 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	return requests
 }
 
-// resourcesForPush returns the resources of the nth push. The push resends
-// every listener and cluster with changed timeouts, and alternately removes and
-// restores the endpoint of one service.
+// resourcesForPush returns the xDS resources for configuration push number n.
+// The push resends every listener and cluster with changed timeouts, and
+// alternately removes and restores the endpoint of one service.
 func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
 	without, with := s.endpointResources("pod")
@@ -159,8 +159,9 @@ func (s *faultTestMesh) resourcesForPush(t *testing.T, n int) []*discoveryv3.Res
 	return out
 }
 
-// estimateResourceGrowth estimates how much the quantity that the function
-// value extracts has risen from the first sample to the last. It uses the
+// estimateResourceGrowth estimates how much one kind of resource usage, such as
+// the goroutine count, has risen from the first sample to the last. The
+// function metricOf extracts that quantity from a sample. The estimate uses the
 // median slope over all pairs of samples, so that isolated spikes from
 // in-flight work have no effect.
 func estimateResourceGrowth(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {

@@ -52,7 +52,8 @@ func TestMain(m *testing.M) {
 	os.Exit(lab.Main(m, images.Programs(withEnvoy)...))
 }
 
-// waypointName is the name of the waypoint in Istio's run of the suite.
+// waypointName is the name that Istio gives the waypoint when it runs the
+// Gateway API conformance suite.
 const waypointName = "namespace"
 
 // TestConformance runs the mesh profiles with the same steps as
@@ -112,9 +113,10 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// selectAndRecordTests returns the tests of the supported features, and a map
-// that records the outcome of each as it runs. The map is needed because the
-// suite's report omits tests that need a feature of another profile.
+// selectAndRecordTests returns the Gateway API conformance tests for the
+// supported features. It also returns a map in which each test records its
+// outcome when it runs. The map is needed because the suite's report omits
+// tests that need a feature of another conformance profile.
 func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
@@ -137,8 +139,9 @@ func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]
 	return tests, outcomes
 }
 
-// conformanceOptions returns the options of Istio's run of the suite, without
-// the gateway profiles, which do not apply to a waypoint.
+// conformanceOptions returns the options with which Istio runs the Gateway API
+// conformance suite. It omits the gateway profiles, which do not apply to a
+// waypoint.
 func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	log.SetLogger(logr.Discard()) // the tests log the relevant details
 	known := runtime.NewScheme()

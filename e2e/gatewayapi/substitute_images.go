@@ -16,8 +16,9 @@ import (
 // images.
 var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
 
-// substituteImages returns the lab's substitute for each image that the suite's
-// manifests name, keyed by the full image reference.
+// substituteImages returns a local replacement for each container image in the
+// manifests of the Gateway API conformance suite. The map is keyed by the full
+// image reference.
 func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
 	advanced, err := images.Echo(ctx)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// TestCorpusCoversFields verifies that every field and enum value of
-// AuthorizationPolicy and RequestAuthentication occurs in a corpus object that
-// istiod accepts. A field added by a later API version fails this test until
-// the corpus uses it.
+// TestCorpusCoversFields verifies that the sample policies in testdata/corpus
+// use every field and enum value of AuthorizationPolicy and
+// RequestAuthentication. Only objects that istiod accepts are considered. A
+// field added by a later API version fails this test until a sample uses it.
 func TestCorpusCoversFields(t *testing.T) {
 	set := map[string]bool{}
 	for _, e := range loadCorpus(t) {

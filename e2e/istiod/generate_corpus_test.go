@@ -29,8 +29,9 @@ func singleValueVariants(pairs ...string) []fieldValueVariant {
 	return out
 }
 
-// stringValueVariants returns the value variants for a policy field that istiod
-// treats as a string with an optional wildcard at either end.
+// stringValueVariants returns test values for a policy field that istiod treats
+// as a string with an optional wildcard at either end. The values are derived
+// from the two sample strings that are passed in.
 func stringValueVariants(word, other string) []fieldValueVariant {
 	mid := len(word) / 2
 	return append(singleValueVariants(
@@ -254,8 +255,9 @@ var ruleFields = []struct {
 	{"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths", pathVariants},
 }
 
-// ruleConditions lists the condition keys of "when". Keys in the same corpus
-// file use the same forms.
+// ruleConditions lists the AuthorizationPolicy "when" condition keys for which
+// test policies are generated. Keys that share an output file are tested with
+// the same values.
 var ruleConditions = []struct {
 	file, about string
 	keys        []string

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// testMeshes returns the meshes in which the corpus is translated. The first
-// has Istio's default settings.
+// testMeshes returns the mesh configurations under which the sample policies
+// are translated to Envoy filters. The first has Istio's default settings.
 func testMeshes(t testing.TB) []*MeshSettings {
 	t.Helper()
 	raw, err := os.ReadFile("testdata/mesh.yaml")

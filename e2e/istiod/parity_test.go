@@ -71,9 +71,9 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 	return out
 }
 
-// singleObjectCases returns test cases with one object each. An object is
-// tested in every mesh if mesh settings affect it, and on every chain if
-// attachment does.
+// singleObjectCases returns test cases with one policy object each. An object
+// that depends on mesh settings is tested with every mesh configuration. An
+// object for which attachment matters is tested on every waypoint filter chain.
 func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
@@ -173,9 +173,9 @@ func multiObjectCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 	return out
 }
 
-// checkRejections verifies that istiod rejects exactly the expected corpus
-// objects. If authz/istio accepts a rejected object, checkRejections records
-// the object in the argument listed.
+// checkRejections verifies that istiod rejects exactly those test policies that
+// are expected to be invalid. If package authz/istio accepts a policy that
+// istiod rejects, the policy is added to differences.
 func checkRejections(
 	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
 ) {
@@ -218,10 +218,10 @@ func usesNewFeature(e *CorpusEntry) bool {
 	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
 }
 
-// compareChains compares the filter chains of istiod and authz/istio for the
-// test cases whose objects istiod accepts. If authz/istio returns an error for
-// such a case, the error is recorded in the argument listed, or fails the test
-// if that argument is nil.
+// compareChains fails the test if istiod and package authz/istio generate
+// different filter chains. It skips the test cases whose policies istiod
+// rejects. An error from authz/istio is added to differences, or fails the test
+// if differences is nil.
 func compareChains(
 	t *testing.T, release Release, q *caseBatch, response *builder.Response, differences *validationDifferences,
 ) {

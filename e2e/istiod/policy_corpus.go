@@ -15,8 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A CorpusEntry is one object of the corpus: an AuthorizationPolicy or a
-// RequestAuthentication.
+// A CorpusEntry is one AuthorizationPolicy or RequestAuthentication from the
+// corpus, which is the set of sample policies in testdata/corpus.
 type CorpusEntry struct {
 	// FileBaseName is the name of the entry's file without its extension.
 	FileBaseName string
@@ -65,7 +65,7 @@ func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 	return out, nil
 }
 
-// parse parses e.YAML as a user of package istio would. An error in the spec is
+// parse fills in the fields of e from e.YAML. An error in the object's spec is
 // stored in e.SpecErr and not returned.
 func (e *CorpusEntry) parse() error {
 	var object struct {

@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// A ResponseRecording holds the responses of an older Istio release. The code
-// of such a release no longer changes, so it needs to run only when the test
-// cases change.
+// A ResponseRecording holds the saved output of an older istiod release for the
+// test cases. The code of such a release no longer changes, so it needs to run
+// only when the test cases change.
 type ResponseRecording struct {
 	// Istio is the version of istio.io/istio that produced the responses.
 	Istio     string

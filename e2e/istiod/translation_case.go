@@ -66,7 +66,8 @@ type WaypointChain struct {
 	Service *builder.Service
 }
 
-// A TestCase is one input that both istiod and authz/istio translate.
+// A TestCase is a set of policies, mesh settings and a waypoint filter chain.
+// Both istiod and package authz/istio translate it to Envoy filters.
 type TestCase struct {
 	// CorpusIndexes holds the corpus indexes of the objects in the cluster,
 	// oldest first.

@@ -68,9 +68,10 @@ func SPIFFE(namespace, serviceAccount string) string {
 	return fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", trustDomain, namespace, serviceAccount)
 }
 
-// enrollPod does for a new pod what Istio's CNI and ztunnel do in ambient mode.
-// If the pod or its namespace is labeled as ambient, enrollPod starts an HBONE
-// server for the pod and adds the annotation that announces it to istiod.
+// enrollPod adds a new pod to the ambient mesh, in place of Istio's CNI. If the
+// pod or its namespace is labeled as ambient, enrollPod starts an HBONE server
+// for the pod and sets the annotation that tells istiod that the pod is
+// enrolled.
 func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (detach func(), err error) {
 	namespace, err := l.Kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
 	if err != nil {
@@ -147,8 +148,8 @@ func (z *ztunnelRegistry) remove(ip string) {
 	delete(z.peerListerByPodIP, ip)
 }
 
-// has reports whether the pod at ip has a ztunnel, which means that it is in
-// the mesh.
+// hasZtunnel reports whether the pod at ip has a ztunnel, which means that it
+// is in the mesh.
 func (z *ztunnelRegistry) hasZtunnel(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -198,9 +199,9 @@ func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string)
 	return token.Status.Token, nil
 }
 
-// ClientViaWaypoint returns a client that connects from a running pod, with
-// that pod's identity, through the first ready pod of the named waypoint
-// Service.
+// ClientViaWaypoint returns a client that opens connections from the named
+// running pod, with that pod's identity. The connections go through the first
+// ready pod of the Service named waypoint.
 func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (MeshClient, error) {
 	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint))
@@ -270,10 +271,10 @@ func (l *Lab) newMeshClient(
 	return l.newTunnelPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
 }
 
-// NewWaypointTunnelPool returns a pool that connects to a ready pod of the
-// named waypoint Service from the node, with the identity of serviceAccount.
-// Unlike a real ztunnel, the pool exposes the waypoint's certificate and the
-// arrival of a GOAWAY.
+// NewWaypointTunnelPool returns an HBONE connection pool that connects from the
+// node to a ready pod of the Service named waypoint. The pool uses the identity
+// of serviceAccount. Unlike a real ztunnel, it lets a test inspect the
+// waypoint's certificate and detect a GOAWAY.
 func (l *Lab) NewWaypointTunnelPool(
 	ctx context.Context, namespace, serviceAccount, waypoint string,
 ) (*ztun.Pool, error) {
@@ -386,8 +387,8 @@ func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (
 	return netip.AddrPortFrom(ip, port).String(), err
 }
 
-// WaitForReadyPods waits up to limit until exactly n pods match selector and
-// all of them are ready. It returns those pods.
+// WaitForReadyPods waits until exactly n pods match the label selector and all
+// of them are ready, and returns those pods. It returns an error after timeout.
 func (l *Lab) WaitForReadyPods(
 	ctx context.Context, namespace, selector string, n int, timeout time.Duration,
 ) (pods []corev1.Pod, err error) {

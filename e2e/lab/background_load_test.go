@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// lightLoadRate is the request rate, per second, for steps in which the machine
-// has other work to do.
+// lightLoadRate is the number of background requests per second in test steps
+// that need most of the machine's CPU for other work.
 const lightLoadRate = 300
 
-// A backgroundLoad sends GET requests at a steady rate while a step does
-// something else. Most workers reuse their connections, and every eighth opens
-// a tunnel per request. Every request must succeed.
+// A backgroundLoad sends GET requests at a steady rate while a test step
+// changes the mesh. Most of its worker goroutines reuse their connections, and
+// every eighth opens a tunnel per request. Every request must succeed.
 type backgroundLoad struct {
 	stop              context.CancelFunc
 	workers           sync.WaitGroup
@@ -33,8 +33,8 @@ type backgroundLoad struct {
 	failures     []string
 }
 
-// loadWorkers limits the in-flight requests to fewer than one connection's
-// maximum number of streams.
+// loadWorkers is the number of goroutines that send background requests. It
+// keeps the in-flight requests below the stream limit of one HBONE connection.
 const loadWorkers = 48
 
 // startLoad starts sending rate requests per second to /hello at vip.
@@ -67,9 +67,10 @@ func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) 
 	return l
 }
 
-// schedule signals on due whenever a request is due, until ctx is done. If no
-// worker is free, the request is skipped rather than sent later. The machine is
-// then too slow for the rate, which stopAndCheck reports.
+// scheduleRequests sends a value on requestDue at the target request rate,
+// until ctx is done. If no worker goroutine is free, the request is skipped
+// rather than sent later. The machine is then too slow for the rate, which
+// stopAndCheck reports.
 func (l *backgroundLoad) scheduleRequests(ctx context.Context, requestDue chan<- struct{}) {
 	defer close(requestDue)
 	tick := time.NewTicker(5 * time.Millisecond)

@@ -61,10 +61,10 @@ spec:
   rules: [{to: [{operation: {methods: [POST]}}]}]
 `
 
-// testNoCommandOrderBypassesPolicy runs the commands that move a Service's
-// traffic between waypoints in nonsensical orders. Meanwhile, a client
-// continuously sends requests that a Service policy or a waypoint policy
-// denies. A command may fail, but no such request may be allowed.
+// testNoCommandOrderBypassesPolicy runs the CLI commands that move a Service's
+// traffic between waypoints, in orders that make no sense. Meanwhile, a client
+// continuously sends requests that an authorization policy denies. A command
+// may fail, but none of these requests may be allowed.
 func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, strings.ReplaceAll(ordersYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
@@ -165,8 +165,8 @@ func (d *denialProber) setCommand(command string) {
 	d.currentCommand = command
 }
 
-// start sends requests until the returned function is called. That function may
-// be called more than once.
+// start starts sending requests that must be denied, and returns a function
+// that stops sending. That function may be called more than once.
 func (d *denialProber) start() (end func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	var workers sync.WaitGroup

@@ -66,8 +66,8 @@ func (p *process) stop() {
 	}
 }
 
-// waitHTTP waits up to limit until url responds with 200. It fails early if the
-// process exits.
+// waitForHTTPOK polls url until it responds with 200. It returns an error after
+// timeout, or as soon as the process exits.
 func (p *process) waitForHTTPOK(client *http.Client, url string, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	for {

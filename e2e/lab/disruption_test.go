@@ -54,8 +54,8 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 }
 
 // waitForPolicyChange waits until a POST on a new tunnel gets the given status,
-// which shows that a policy change is active. It then verifies that the very
-// next request of each given keep-alive client gets the same status.
+// which shows that a policy change is active. It then verifies that the next
+// request of each of keepAliveClients gets the same status.
 func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
 	t.Helper()
 	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, status)

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// skippedDocCommands maps the prefix of each documented command that the lab
-// does not run to the reason.
+// skippedDocCommands lists the commands in the documentation that this test
+// does not run. Each key is a command prefix, and its value is the reason.
 var skippedDocCommands = map[string]string{
 	"kind create cluster":                            "the lab is the cluster",
 	"kubectl apply --server-side -f https://github.": "the lab has applied the same CRDs, out of the module",
@@ -46,8 +46,9 @@ var skippedDocCommands = map[string]string{
 		"no pod here",
 }
 
-// allowedExitErrors maps commands to the exit error that they use to report a
-// result, such as a difference or a denied request, rather than a failure.
+// allowedExitErrors maps a documented command to the exit error that the test
+// tolerates. These commands use a nonzero exit status to report a result, such
+// as a denied request, rather than a failure.
 var allowedExitErrors = map[string]string{"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1"}
 
 var (

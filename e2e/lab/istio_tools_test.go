@@ -127,9 +127,9 @@ func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	s.waitForHTTPStatus(t, s.waypointClient.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
-// testAllConfigIsSupported verifies with /census that every field that istiod
-// has sent so far is either supported or harmless, and that no part of the
-// configuration fails closed.
+// testAllConfigIsSupported reads the waypoint's report of unsupported
+// configuration (/census). It verifies that every xDS field that istiod has
+// sent so far is either supported or harmless, and that nothing fails closed.
 func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")

@@ -37,10 +37,10 @@ const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
 // namespaces. That process has a private, in-memory /run.
 const stateDir = "/run/lab"
 
-// A Program is a command that a test uses in its custom images. It is built in
-// the test's module with the same flags as in build.sh, so that it reuses
-// Istio's packages from the build cache. It may need the machine's C library;
-// see [runner.SharedLibraries].
+// A Program is a Go executable that a test puts in its custom container images.
+// It is built in the test's module with the same flags as in build.sh, so that
+// it reuses Istio's packages from the build cache. It may need the machine's C
+// library; see [runner.SharedLibraries].
 type Program struct {
 	Name    string // file name of the binary
 	Package string
@@ -50,9 +50,10 @@ type Program struct {
 // that [Main] runs.
 func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
 
-// Main builds the lab's programs and those in more, runs the tests of m in new
-// namespaces, and returns the exit code for TestMain. Without root, Main prints
-// a notice and runs no tests. It then returns 0, or 1 in CI (CI=true).
+// Main builds the default programs and extraPrograms, runs the tests of m in
+// new Linux namespaces, and returns the exit code for TestMain. Without root,
+// Main prints a notice and runs no tests. It then returns 0, or 1 in CI
+// (CI=true).
 func Main(m interface{ Run() int }, extraPrograms ...Program) int {
 	if os.Getenv(envInsideNamespaces) != "" {
 		if err := setUpNamespaces(); err != nil {
@@ -76,8 +77,8 @@ func Main(m interface{ Run() int }, extraPrograms ...Program) int {
 	return code
 }
 
-// runInNamespaces builds the lab's programs, reruns this binary in new
-// namespaces, and returns its exit code.
+// runInNamespaces builds the default programs and extraPrograms, reruns the
+// test binary in new Linux namespaces, and returns its exit code.
 func runInNamespaces(extraPrograms []Program) (code int, err error) {
 	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
@@ -163,7 +164,8 @@ func buildPrograms(programs string, extraPrograms []Program) (tools string, err 
 	return strings.TrimSpace(string(out)), nil
 }
 
-// setUpNamespaces prepares the namespaces that runInNamespaces created.
+// setUpNamespaces initializes the Linux namespaces in which runInNamespaces
+// started this process.
 func setUpNamespaces() error {
 	// Mounts created here must not propagate to the host.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
@@ -184,12 +186,13 @@ func setUpNamespaces() error {
 	return nil
 }
 
-// programsDir is the directory in which the inner process keeps the built
-// programs.
+// programsDir is the directory that holds the built executables, as seen from
+// inside the test's Linux namespaces.
 var programsDir = filepath.Join(stateDir, "programs")
 
-// moveProgramsToStateDir moves the built programs into the private /run, so
-// that nothing is left behind even if the outer process is killed.
+// moveProgramsToStateDir moves the built executables from the given directory
+// into the in-memory /run of the test's mount namespace. No files are then left
+// behind, even if the parent test process is killed.
 func moveProgramsToStateDir(from string) error {
 	if err := copyFiles(from, programsDir, 0o755); err != nil {
 		return err

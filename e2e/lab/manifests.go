@@ -62,8 +62,8 @@ func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 	}
 }
 
-// resource returns the API client for the kind of o. It retries, because the
-// API server takes a moment to serve a newly defined kind.
+// resourceClientFor returns the API client for the kind of o. It retries,
+// because the API server takes a moment to serve a newly defined kind.
 func (m *manifestClient) resourceClientFor(
 	ctx context.Context, o *unstructured.Unstructured,
 ) (dynamic.ResourceInterface, error) {
@@ -154,8 +154,8 @@ func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 	return all, nil
 }
 
-// poll calls f until it succeeds, ctx is done or limit has elapsed. It returns
-// the last error from f.
+// pollUntilSuccess calls f until it succeeds, ctx is done or timeout has
+// elapsed. It returns the last error from f.
 func pollUntilSuccess(ctx context.Context, timeout time.Duration, f func() error) error {
 	deadline := time.Now().Add(timeout)
 	for {

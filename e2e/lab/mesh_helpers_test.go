@@ -65,7 +65,8 @@ spec:
 `, name, app, version, image, strings.Join(args, ", "), probe)
 }
 
-// policyYAML returns an ALLOW policy with one rule.
+// policyYAML returns the manifest of an ALLOW AuthorizationPolicy with the
+// given target reference and a single rule.
 func policyYAML(name, target, rule string) string {
 	return fmt.Sprintf(`
 apiVersion: security.istio.io/v1
@@ -245,8 +246,8 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 	return a
 }
 
-// waitStatus repeats a request until the response has the given status. A
-// change takes time to propagate from the API server through istiod to the
+// waitForHTTPStatus repeats a request until the response has the given status.
+// A change takes time to propagate from the API server through istiod to the
 // waypoint.
 func (s *meshTest) waitForHTTPStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()

@@ -33,7 +33,8 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: viewer}
 subjects: [{kind: User, name: viewer}]
 `
 
-// A commandRunner runs waypoint commands against the namespace "store".
+// A commandRunner runs subcommands of the waypoint CLI against the Kubernetes
+// namespace "store".
 type commandRunner struct {
 	*meshTest
 	meshClient MeshClient
@@ -55,7 +56,7 @@ func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode
 	return out
 }
 
-// operatesWaypoint installs the chart with two replicas, and then tests the
+// testOperatorCommands installs the chart with two replicas, and then tests the
 // commands that observe and change a waypoint.
 func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersYAML)

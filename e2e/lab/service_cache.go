@@ -100,9 +100,9 @@ func isEndpointReady(e discoveryv1.Endpoint) bool {
 	return e.Conditions.Ready == nil || *e.Conditions.Ready
 }
 
-// lookup resolves SERVICE.NAMESPACE.svc.cluster.local like the cluster's DNS.
-// It returns the cluster IP, or the endpoint IPs of a headless service, and
-// reports whether the service exists.
+// lookupHost resolves SERVICE.NAMESPACE.svc.cluster.local like the cluster's
+// DNS. It returns the cluster IP, or the endpoint IPs of a headless service,
+// and reports whether the service exists.
 func (s *serviceCache) lookupHost(host string) (addresses []netip.Addr, ok bool) {
 	name, namespace, _ := strings.Cut(strings.TrimSuffix(strings.ToLower(host), ".svc."+trustDomain), ".")
 	service, err := s.services.Services(namespace).Get(name)
@@ -123,7 +123,7 @@ func (s *serviceCache) lookupHost(host string) (addresses []netip.Addr, ok bool)
 
 var errNoAddress = errors.New("no such host")
 
-// resolve returns one randomly chosen address of host.
+// pickHostAddress returns one randomly chosen address of host.
 func (s *serviceCache) pickHostAddress(host string) (netip.Addr, error) {
 	addresses, _ := s.lookupHost(host)
 	if len(addresses) == 0 {

@@ -31,7 +31,8 @@ const (
 	HelloV2Image      = "gowaypoint.lab/helloworld:v2"
 )
 
-// Options configures a lab. The scenarios in this package use the zero value.
+// Options configures the test cluster that [StartWith] starts. The tests in
+// this package use the zero value.
 type Options struct {
 	// Images holds the images that pods can use in addition to the lab's
 	// default images.
@@ -68,14 +69,16 @@ type Lab struct {
 	services        *serviceCache
 }
 
-// Start calls [StartWith] with default options.
+// Start starts a single-node Kubernetes and Istio test cluster with default
+// options. See [StartWith].
 func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, error) {
 	return StartWith(ctx, Options{}, logf)
 }
 
-// StartWith starts the lab, which takes about 20 seconds on two cores. It must
-// be called at most once per process, from a test that [Main] runs. If it
-// returns an error, nothing is left running.
+// StartWith starts a single-node Kubernetes and Istio test cluster, which takes
+// about 20 seconds on two cores. It must be called at most once per process,
+// from a test that [Main] runs. If it returns an error, nothing is left
+// running.
 func StartWith(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
 	tools := os.Getenv(envToolsDir)
 	if tools == "" {

@@ -11,9 +11,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(Main(m)) }
 
-// TestWaypoint runs a sequence of steps against one lab. The first steps build
-// the mesh, and the test stops if one of them fails. Each later step leaves the
-// mesh as it found it.
+// TestWaypoint runs the end-to-end waypoint tests in sequence on one test
+// cluster. The first steps build the mesh, and the test stops if one of them
+// fails. Each later step undoes its changes to the mesh.
 func TestWaypoint(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Minute)
 	defer cancel()

@@ -74,8 +74,8 @@ spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountNam
 `, name, schedule)
 }
 
-// TestTwoWeeksOfHistory verifies that the guide's commands work unchanged
-// against two weeks of metrics.
+// TestTwoWeeksOfHistory verifies that the commands in the least-privilege guide
+// work as written against two weeks of generated Prometheus metrics.
 func TestTwoWeeksOfHistory(t *testing.T) {
 	t.Parallel()
 	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day

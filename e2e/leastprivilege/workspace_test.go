@@ -125,7 +125,8 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	})
 }
 
-// guideCommands returns the guide's observe, suggest and ready commands.
+// guideCommands returns the observe, suggest and ready command lines as they
+// appear in the least-privilege guide.
 func guideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/guides/least-privilege.md")

@@ -250,10 +250,10 @@ type scrapedSample struct {
 	isCounter bool
 }
 
-// evaluateAlerts reports, for each of the chart's alerts, whether it fires
-// during twelve simulated minutes. Gauges keep their values from after, and
-// counters keep growing by the difference between before and after at each
-// step.
+// evaluateAlerts reports, for each alert in the Helm chart, whether it fires
+// during twelve simulated minutes. The two arguments are an earlier and a later
+// scrape. Gauges keep their values from the later scrape. At each step,
+// counters grow by the difference between the two scrapes.
 func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[string]bool {
 	t.Helper()
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)

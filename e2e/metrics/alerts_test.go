@@ -15,8 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// metricsAbsentWhenHealthy maps the metrics that alerts use, but for which a
-// healthy waypoint has no series, to the reason.
+// metricsAbsentWhenHealthy lists the metrics that alert rules use but that a
+// healthy waypoint does not export. Each value is the reason why the metric is
+// absent.
 var metricsAbsentWhenHealthy = map[string]string{
 	"waypoint_config_behind_seconds": "one for each part that is behind",
 	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",

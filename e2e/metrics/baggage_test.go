@@ -13,10 +13,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestBaggageIdentifiesUnknownClient verifies the baggage header, which istiod
-// configures with AMBIENT_ENABLE_BAGGAGE. A client that workload discovery does
-// not know is labeled from its ztunnel's baggage, and both ztunnels receive the
-// waypoint's baggage. All of that configuration must be supported.
+// TestBaggageIdentifiesUnknownClient verifies peer identification through the
+// baggage header (AMBIENT_ENABLE_BAGGAGE). If a client is missing from workload
+// discovery, its metric labels are read from the baggage that its ztunnel
+// sends. Both ztunnels must receive the waypoint's baggage, and no
+// configuration may be reported as unsupported.
 func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	m := fake.Start(t, fake.Options{})
@@ -51,11 +52,11 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	}
 }
 
-// TestBaggageBehindTLS verifies that the filter that istiod adds with
-// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS does not make the proxy fail closed.
-// That setting makes the proxy trust the baggage of an endpoint's ztunnel when
-// the connection inside the tunnel uses TLS, so that metrics can name an
-// endpoint that workload discovery does not know.
+// TestBaggageBehindTLS verifies that the proxy does not fail closed on the
+// filter that istiod adds for AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. That
+// setting applies when the connection inside a tunnel uses TLS. It makes the
+// proxy trust the baggage header from the endpoint's ztunnel, so that metrics
+// can name an endpoint that is missing from workload discovery.
 func TestBaggageBehindTLS(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	test.SetForTest(t, &features.EnableAmbientMultiNetwork, true)

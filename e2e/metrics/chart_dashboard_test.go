@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// optionalDashboardMetrics maps the metrics of the chart's dashboard that have
-// no series in this test to the reason.
+// optionalDashboardMetrics lists the metrics that the Helm chart's Grafana
+// dashboard uses but that this test does not produce. Each value is the reason.
 var optionalDashboardMetrics = map[string]string{
 	"waypoint_memory_limit_bytes": "the test's process has no memory limit",
 }

@@ -66,11 +66,11 @@ relabel_configs:
   regex: '.*-envoy-prom'
 `
 
-// startPrometheus starts a Prometheus that scrapes the ports of the admin
-// server a with the named jobs. The discovered target is the pod that the chart
-// renders, which the tests of package chart verify to match the pod that istiod
-// creates. Connections to that pod's address are redirected to the admin
-// server's ports.
+// startPrometheus starts an in-process Prometheus that scrapes the waypoint's
+// admin server with the named scrape jobs. Its only target is the pod that the
+// Helm chart renders. The chart's tests verify that this pod matches the one
+// that istiod creates. Connections to the pod's address are redirected to the
+// admin server's ports.
 func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
 	s := &promServer{t: t, jobs: jobs, startTime: time.Now()}

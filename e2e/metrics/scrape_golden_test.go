@@ -42,9 +42,9 @@ func runTraffic(t *testing.T) *fake.Mesh {
 	return m
 }
 
-// recordedRequestCount returns the number of requests that all request metrics
-// have recorded. A request is recorded after its response, in one metric at a
-// time.
+// recordedRequestCount returns the number of requests that appear in all of
+// Istio's request metrics. The metrics can briefly disagree, because the proxy
+// updates them one at a time after each response.
 func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 	t.Helper()
 	families, least := parseMetrics(t, scrapeRegistry(t, m)), uint64(math.MaxUint64)

@@ -108,8 +108,9 @@ func runMutationTests(o commandFlags) error {
 	return nil
 }
 
-// sampleMutations returns the sample of mutations that o.seed selects in the
-// packages in dirs. All of them compile.
+// sampleMutations returns a random sample of the possible source mutations in
+// the packages in dirs. o.seed determines the sample. Every returned mutation
+// compiles.
 func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []mutation, _ error) {
 	var mutations []mutation
 	for _, pkgDir := range dirs {
@@ -141,8 +142,9 @@ func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []muta
 	return sample, nil
 }
 
-// testMutations runs the tests against each of mutations, which must belong to
-// one package. It prints the survivors and returns their number.
+// testMutations runs the tests against each of the given mutations, which must
+// belong to one package. It prints the mutations that no test detects and
+// returns their number.
 func (m *goModule) testMutations(ctx context.Context, mutations []mutation, o commandFlags) (survived int, _ error) {
 	if len(mutations) == 0 {
 		return 0, nil

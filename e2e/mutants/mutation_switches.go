@@ -16,8 +16,9 @@ import (
 // behind a run-time switch. The environment variable MUTANT selects the active
 // switch.
 
-// switchRuntimeSource is the source of a file that is added to the mutated
-// package to implement the switches.
+// switchRuntimeSource is the Go source of a file that is added to the package
+// under test. Its helpers enable one mutation at run time, so that all
+// mutations can share one test binary.
 const switchRuntimeSource = `
 import (
 	mutantCmp "cmp"
@@ -73,8 +74,9 @@ type nodeWrapper struct {
 	operator string
 }
 
-// switchWrapper returns the wrapper that applies the mutation only when switch
-// n is on.
+// switchWrapper returns the code to insert around the mutated syntax node so
+// that the mutation takes effect only when mutation number n is enabled at run
+// time.
 func (f mutation) switchWrapper(n int) nodeWrapper {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
@@ -186,9 +188,10 @@ func (f *sourceFile) sourceWithNodeWrappers(wraps []nodeWrapper) []byte {
 	return append(out, f.src[done:]...)
 }
 
-// filesWithMutationSwitches returns the package's files, by path, with
-// mutations behind switches, and the switch number of each mutation. A mutation
-// gets no switch if the result would not compile, as in the length of an array.
+// filesWithMutationSwitches returns the package's source files, by path,
+// rewritten so that each mutation can be enabled at run time. It also returns
+// the number that enables each mutation. A mutation gets no number if the
+// rewritten code would not compile, as in the length of an array.
 func (s *sourcePackage) filesWithMutationSwitches(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// A mutantTestBinary is a package's test binary, compiled with every mutation
-// behind a run-time switch. It runs only the short tests.
+// A mutantTestBinary is a package's test binary that contains all mutations,
+// each of which can be enabled at run time. It runs only the short tests.
 type mutantTestBinary struct {
 	*sourcePackage
 	binary           string
@@ -36,9 +36,10 @@ type baselineTest struct {
 	reachedMutationSwitches map[int]bool // by switch number
 }
 
-// buildMutantTestBinary compiles the tests of s into dir and determines which
-// switches each test reaches. It returns an error if a test fails without a
-// mutation, because that test would appear to detect every mutation.
+// buildMutantTestBinary compiles the tests of the package s into dir. It runs
+// each test once to determine which mutated code the test executes. It returns
+// an error if a test fails without a mutation, because that test would appear
+// to detect every mutation.
 func (m *goModule) buildMutantTestBinary(
 	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
 ) (*mutantTestBinary, error) {

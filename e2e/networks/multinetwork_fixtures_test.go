@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// TestFixtures runs the fixtures in testdata/*.txt.
+// TestFixtures runs the multi-network test scenarios in testdata/*.txt.
 func TestFixtures(t *testing.T) {
 	if on.SetenvErr != nil || !features.EnableAmbientMultiNetwork {
 		t.Fatalf("istiod has been initialised without several networks: %v", on.SetenvErr)

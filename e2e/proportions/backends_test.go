@@ -61,9 +61,9 @@ func checkFractions(t *testing.T, proxy string, counts map[string]int, want frac
 	t.Logf("%s: %v", proxy, counts)
 }
 
-// fractionTolerance returns six standard deviations of the fraction of n trials
-// that succeed with probability p. Three more trials cover the skew for a small
-// p.
+// fractionTolerance returns how far an observed fraction may deviate from the
+// probability p after n trials. The result is six standard deviations, plus 3/n
+// to cover the skew for a small p.
 func fractionTolerance(p float64, n int) float64 {
 	return 6*math.Sqrt(p*(1-p)/float64(n)) + 3/float64(n)
 }
@@ -111,8 +111,8 @@ func (b *backendSet) requestCount(key string) int {
 	return b.requestCounts[key]
 }
 
-// localities builds one LocalityLbEndpoints for each group. A group is a list
-// of words:
+// buildLocalityEndpoints builds one LocalityLbEndpoints for each group. A group
+// is a list of words:
 //
 //	a, a*3      backend a, with weight 1 or 3
 //	-a, ~a      backend a, unhealthy or draining

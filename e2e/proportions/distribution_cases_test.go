@@ -4,7 +4,8 @@ package proportions
 
 import "net/http"
 
-// A testCase is one route and its cluster, both named after the case.
+// A testCase describes a route, its cluster, and the expected distribution of
+// requests over outcomes. The route and the cluster are named after the case.
 type testCase struct {
 	name        string
 	cluster     jsonObject // settings of the cluster

@@ -156,8 +156,9 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	}
 }
 
-// run sends one request at a time, so that only the requests in
-// c.activeRequests are active when the proxy picks an endpoint.
+// run sends the requests of the test case through the proxy s and checks the
+// distribution of the outcomes. It sends one request at a time, so that only
+// the requests in c.activeRequests are active when the proxy picks an endpoint.
 func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends

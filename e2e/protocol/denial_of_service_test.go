@@ -22,8 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A floodAttack is an attack that repeats one step for as long as the proxy
-// allows.
+// A floodAttack is an HTTP/2 denial-of-service test that repeats one step, such
+// as opening and resetting a stream, until the proxy closes the connection.
 type floodAttack struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
@@ -54,10 +54,10 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 	return writeRequestHeaders(f.Framer, id, path+"?"+f.floodID)
 }
 
-// maxFloodSteps is the number of steps that no flooding connection may survive.
-// The proxy's limits are 1,000 control frames and 500 resets. The remainder
-// allows for the frames, of at least nine bytes each, that fill the socket
-// buffers before the client notices the close.
+// maxFloodSteps is the number of repetitions by which the proxy must have
+// closed a flooding connection. The proxy's limits are 1,000 control frames and
+// 500 resets. The remainder allows for the frames, of at least nine bytes each,
+// that fill the socket buffers before the client notices the close.
 const maxFloodSteps = 5_000_000
 
 var floodAttacks = []floodAttack{

@@ -96,8 +96,9 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	return b.Bytes()
 }
 
-// roundTripHTTP2 sends b and returns result lines with the response status, or
-// with the reset, GOAWAY or close by which the proxy rejected the request.
+// roundTripHTTP2 writes the raw HTTP/2 frames b to c and describes the proxy's
+// reaction as lines of text. The lines report the response status, or the
+// reset, GOAWAY or close by which the proxy rejected the request.
 func roundTripHTTP2(c *net.TCPConn, b []byte) (lines []string) {
 	if _, err := c.Write(b); err != nil {
 		return []string{"write: " + err.Error()}

@@ -85,8 +85,8 @@ func sendLargeHeaderRequests(t *testing.T, n *proxyTestEnv) {
 	})
 }
 
-// sendLargeTrailerRequests is like sendLargeHeaderRequests but sends the bytes
-// in trailers.
+// sendLargeTrailerRequests sends many requests with large trailers that get no
+// response. It is the counterpart of sendLargeHeaderRequests.
 func sendLargeTrailerRequests(t *testing.T, n *proxyTestEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{

@@ -269,8 +269,8 @@ func (s *slowTransfers) bytesMovedSnapshot() []int64 {
 	return out
 }
 
-// checkProgress fails the test if any transfer has failed or has made no
-// progress since the byte counts in before were taken.
+// checkProgress fails the test if any transfer has failed or has moved no bytes
+// since the given snapshot of byte counts was taken.
 func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 	t.Helper()
 	select {

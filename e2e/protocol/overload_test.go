@@ -28,9 +28,9 @@ import (
 // may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
 const overloadMaxMemory = 64 << 20 * 9 / 10
 
-// TestOverloadStaysWithinMemoryLimit has one client drive each term of the
-// formula in docs/concepts/memory.md beyond the capacity of a proxy with 64
-// MiB. It verifies that the proxy stays within its limit, and that a client
+// TestOverloadStaysWithinMemoryLimit overloads a proxy that has 64 MiB. One
+// client exhausts each source of memory use that docs/concepts/memory.md lists.
+// The test verifies that the proxy stays within its limit, and that a client
 // with another address and identity is still served.
 func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {

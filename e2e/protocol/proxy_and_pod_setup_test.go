@@ -18,8 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A testEnv is a running proxy together with the pod behind it and a client
-// identity.
+// A proxyTestEnv is a running proxy together with the pod behind it and a
+// client identity.
 type proxyTestEnv struct {
 	t              *testing.T
 	config         testmesh.Config
@@ -48,9 +48,8 @@ func startEnvWithEdit(
 	}, edit, env...)
 }
 
-// startEnvWithPod is like startEnvWithEdit but with a custom pod. The pod
-// function must start listening on the given address with the given TLS
-// configuration.
+// startEnvWithPod starts a proxy and a custom backend pod. The function pod
+// must start listening on the given address with the given TLS configuration.
 func startEnvWithPod(
 	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
@@ -59,8 +58,9 @@ func startEnvWithPod(
 	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
-// startEnvWithPort is like startEnvWithPod but also selects the protocol of the
-// service port.
+// startEnvWithPort starts a proxy and a custom backend pod, like
+// startEnvWithPod. The argument port is the declared protocol of the service
+// port.
 func startEnvWithPort(
 	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,

@@ -56,8 +56,9 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 // can overtake the response.
 const mayBeLostSuffix = " (may be lost)"
 
-// matchesExpectedLines reports whether the result lines got match the expected
-// lines want. Expected lines that end in mayBeLostSuffix are optional.
+// matchesExpectedLines reports whether got, the lines that describe the outcome
+// of a test case, match the expected lines want. Expected lines that end in
+// mayBeLostSuffix are optional.
 func matchesExpectedLines(got, want []string) bool {
 	for _, want := range want {
 		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
@@ -91,8 +92,8 @@ func istioEnvoy() proxyproc.ProxyKind {
 		}}
 }
 
-// countForwardedRequests returns the number of result lines that describe a
-// request that reached the pod.
+// countForwardedRequests returns the number of requests that reached the pod,
+// according to the lines that describe the outcome of a test case.
 func countForwardedRequests(lines []string) (n int) {
 	for _, l := range lines {
 		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {

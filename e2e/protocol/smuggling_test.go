@@ -22,7 +22,8 @@ import (
 var update = flag.Bool("update", false,
 	"rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
-// A wireCase is one test case of a caseFile.
+// A wireCase is a test case that consists of raw bytes to send and the outcome
+// that is expected from gowaypoint and from Envoy.
 type wireCase struct {
 	title       string
 	sourceText  string // the verbatim lines before "----"
@@ -146,8 +147,9 @@ func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 	}
 }
 
-// sendCases sends the cases concurrently and returns the result lines of each:
-// the requests that the pod received, followed by the responses.
+// sendCases sends the test cases concurrently and describes the outcome of each
+// as lines of text. The lines list the requests that the pod received, followed
+// by the responses that the client received.
 func sendCases(
 	t *testing.T, n *proxyTestEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
 ) [][]string {
@@ -289,8 +291,8 @@ func (r *recordingApp) recordRequest(x receivedRequest) {
 
 var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
 
-// summariesFor returns the result lines of the complete requests whose path
-// contains path.
+// summariesFor returns a one-line summary of each complete request that the pod
+// received with a URL path that contains the given string.
 func (r *recordingApp) summariesFor(path string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -326,7 +328,7 @@ func (t *recordingReader) Read(p []byte) (int, error) {
 }
 
 // bytesConsumed returns the number of recorded bytes that the caller has
-// already read from the bufio.Reader buffered, which must wrap t.
+// already read from the given bufio.Reader, which must wrap t.
 func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 	return len(t.recorded) - buffered.Buffered()
 }
@@ -396,9 +398,10 @@ func findAmbiguity(raw []byte) string {
 	return ""
 }
 
-// findChunkAmbiguity is like findAmbiguity for a chunked body. It allows a
-// truncated body, because the connection was closed in that case and a server
-// must not treat the body as complete.
+// findChunkAmbiguity describes how the chunked body violates the strictest
+// reading of RFC 9112, or returns "" if it does not. It allows a truncated
+// body, because the connection was closed in that case and a server must not
+// treat the body as complete.
 func findChunkAmbiguity(body string) string {
 	for body != "" {
 		line, rest, ok := strings.Cut(body, "\r\n")

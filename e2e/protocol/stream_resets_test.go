@@ -21,9 +21,9 @@ import (
 // clients.
 const maxPendingAcceptResets = 20
 
-// TestEarlyResetsStayWithinZtunnelLimit verifies that a client that cancels
-// requests before the upstream has accepted them cannot make the proxy lose its
-// connection to the pod's ztunnel.
+// TestEarlyResetsStayWithinZtunnelLimit has a client cancel requests before the
+// pod's ztunnel has accepted them. ztunnel closes a connection after too many
+// such resets. The test verifies that the proxy stays below that limit.
 func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnelCount, maxPendingResets atomic.Int64
 	n := startEnvWithPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {

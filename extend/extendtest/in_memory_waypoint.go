@@ -41,8 +41,8 @@ const Client = "spiffe://cluster.local/ns/default/sa/client"
 
 type clientIdentityKey struct{}
 
-// From returns a copy of ctx that makes [Handler] treat a request with that
-// context as sent by the SPIFFE identity client.
+// From returns a copy of ctx that carries the given SPIFFE ID. [Handler] treats
+// a request with that context as sent by a client with that identity.
 func From(ctx context.Context, client string) context.Context {
 	return context.WithValue(ctx, clientIdentityKey{}, client)
 }
@@ -109,7 +109,8 @@ type testWaypoint struct {
 // waypoint's only filter chain.
 func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.chain }
 
-// Current implements [exchange.ChainResolver].
+// Current implements [exchange.ChainResolver]. It returns the test waypoint's
+// only filter chain, which never changes.
 func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
 
 // DialContext returns an in-memory connection to the endpoint's HTTP server.

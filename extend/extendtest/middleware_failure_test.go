@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend/extendtest"
 )
 
-// Endpoints that fail in different ways. Those that block do so until the
-// waypoint cancels the request.
+// These handlers simulate upstream endpoints that fail in different ways. The
+// handlers that block do so until the waypoint cancels the request.
 var (
 	unresponsiveEndpoint = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	stallingEndpoint     = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -56,9 +56,9 @@ func deadlineExtension(wrapWriter bool) extend.Extension {
 	})
 }
 
-// earlyReturnExtension calls next on a goroutine that does not recover from
-// panics, and sends its own response after shortTimeout without waiting for
-// next.
+// earlyReturnExtension is a middleware that does not wait for the next handler.
+// It runs that handler on a goroutine that does not recover from panics, and
+// sends its own response after shortTimeout.
 var earlyReturnExtension = extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	go next.ServeHTTP(httptest.NewRecorder(), r)
 	time.Sleep(shortTimeout)
@@ -172,8 +172,9 @@ func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 	all.Wait()
 }
 
-// TestReadingBodyAfterNextFails verifies that reading the request body after
-// next has forwarded it returns an error instead of the response's body.
+// TestReadingBodyAfterNextFails has a middleware read the request body after
+// the next handler has forwarded it. The read must return an error, not data
+// from the response body.
 func TestReadingBodyAfterNextFails(t *testing.T) {
 	read := make(chan error, 1)
 	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {

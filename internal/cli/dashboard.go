@@ -55,8 +55,9 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 // that port.
 const dashboardPort = 15080
 
-// listenLoopback opens the dashboard's port. The dashboard has no
-// authentication, so other addresses are rejected.
+// listenLoopback listens on the given address for the dashboard. It returns an
+// error unless that is a loopback address, because the dashboard has no
+// authentication.
 func listenLoopback(text string) (net.Listener, error) {
 	if text == "" {
 		if listener, err := net.Listen("tcp", joinHostPort("127.0.0.1", dashboardPort)); err == nil {

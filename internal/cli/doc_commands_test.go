@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// commandsTestedElsewhere lists, by prefix, the documented commands that
-// another test runs, and names that test. TestConsoleExamples runs the examples
-// in "console" code blocks. TestDocumentedCommandsAreTested runs all remaining
-// commands.
+// commandsTestedElsewhere lists the commands from the documentation that other
+// tests run. Each entry has a command prefix and the name of that test.
+// TestConsoleExamples runs the examples in "console" code blocks.
+// TestDocumentedCommandsAreTested runs all remaining commands.
 var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"kubectl ", "e2e/lab/documented_commands_test.go, which has the list of those that need more than the lab"},
 	{"istioctl ", "the same"},

@@ -18,12 +18,12 @@ import (
 const heapFloorBytes = 32 << 20
 
 // enableHeapFloor keeps the garbage collector from running while the heap is
-// smaller than heapFloorBytes. The runtime supports only a percentage of the
-// live heap, so the percentage is recomputed after each collection. If GOGC is
-// set in the environment, enableHeapFloor does nothing.
+// smaller than heapFloorBytes. The Go runtime has no such setting, so the GC
+// percentage (GOGC) is recomputed after each garbage collection instead. If
+// GOGC is set in the environment, enableHeapFloor does nothing.
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
-// collects earlier than the percentage requires.
+// collects garbage earlier than the percentage requires.
 func enableHeapFloor() {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -53,9 +53,9 @@ const (
 	maxGCPercent = 800
 )
 
-// scheduleAdjust arranges for adjustGCPercent to be called after the next
-// garbage collection, and after each later one. It uses the finalizer of an
-// unreferenced object to detect a collection.
+// adjustAfterEachGC arranges for adjustGCPercent to be called after every
+// future garbage collection. It detects a garbage collection through the
+// finalizer of an unreferenced object.
 func (f *gcTuner) adjustAfterEachGC() {
 	runtime.SetFinalizer(&struct{ _ [16]byte }{}, func(any) {
 		f.adjustGCPercent()
@@ -77,10 +77,12 @@ func (f *gcTuner) adjustGCPercent() {
 	}
 }
 
-// gcPercentForFloor returns the GC percentage at which the heap grows to floor
-// bytes before the next collection, clamped between defaultGCPercent and
-// maxGCPercent. Since Go 1.18, the runtime lets the heap grow to live + (live +
-// roots) × percent / 100, according to the documentation of SetGCPercent.
+// gcPercentForFloor returns the GOGC percentage that delays the next garbage
+// collection until the heap has grown to floor bytes. The result is clamped
+// between defaultGCPercent and maxGCPercent. liveBytes is the size of the live
+// heap, and rootBytes is the size of the GC roots. Since Go 1.18, the heap may
+// grow to liveBytes + (liveBytes + rootBytes) × percent / 100; see
+// SetGCPercent.
 func gcPercentForFloor(floor, liveBytes, rootBytes uint64) int {
 	if liveBytes >= floor {
 		return defaultGCPercent

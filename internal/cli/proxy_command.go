@@ -134,10 +134,10 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	return serveWithAdmin(ctx, server, b, level, quit, log)
 }
 
-// dialPolicy returns the restrictions on the addresses that client-chosen host
-// names may resolve to. Such a name must not resolve to this node or to an
-// address that only this pod can reach, unless the bootstrap configuration
-// allows it.
+// dialPolicy returns the restrictions on upstream addresses for requests in
+// which the client chooses the host name. Such a name must not resolve to this
+// node or to an address that only this pod can reach, unless the bootstrap
+// configuration allows it.
 func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
 	r := cluster.DialPolicy{ForbiddenLocalAddrs: slices.Clone(b.PodIPs), AllowedRanges: b.DynamicDNSAllowedRanges}
 	if b.NodeIP.IsValid() {

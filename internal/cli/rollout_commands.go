@@ -38,9 +38,10 @@ func (f *rolloutFlags) registerWithConfirm(c *cobra.Command) *cobra.Command {
 	return f.register(c)
 }
 
-// runSteps prints the kubectl commands of steps, or runs them if --yes is set.
-// If the steps would leave a policy unenforced, it lists the policies and
-// returns an error instead, unless --force is set.
+// runSteps prints the kubectl command of each rollout step, or runs the
+// commands if --yes is set. If the steps would leave an authorization policy
+// unenforced, it lists the affected policies and returns an error instead,
+// unless --force is set.
 func (f *rolloutFlags) runSteps(
 	c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string,
 ) error {

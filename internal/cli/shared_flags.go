@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// normalizeFilenameFlag maps the earlier spellings of --filename to the current
-// one, so that existing scripts keep working while the help shows a single
+// normalizeFilenameFlag maps the former names of the --filename flag to
+// "filename". Existing scripts thus keep working, while the help shows a single
 // name.
 func normalizeFilenameFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if name == "file" || name == "files" {

@@ -75,9 +75,9 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	return f.register(c)
 }
 
-// awaitStatus calls the function check once a second until its report passes
-// with no rollout in progress, or until the duration limit has elapsed. It
-// returns the last report.
+// awaitStatus calls fetchReport once a second until the waypoint is healthy and
+// no pods are starting or terminating, or until timeout has elapsed. It returns
+// the last report.
 func awaitStatus(ctx context.Context, timeout time.Duration, log io.Writer,
 	fetchReport func() (*rollout.StatusReport, error),
 ) (*rollout.StatusReport, error) {

@@ -87,9 +87,9 @@ func printTapStream(ctx context.Context, address string, raw bool, out io.Writer
 	return err
 }
 
-// tapPrinter returns a function that writes a tap line to out, in
-// human-readable form or, if raw is set, as JSON. The function omits
-// heartbeats.
+// tapPrinter returns a function that prints one message of the waypoint's live
+// request stream (/tap) to out. It prints JSON if raw is true, and
+// human-readable text otherwise. It omits heartbeat messages.
 func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	return func(l *admin.TapLine) (err error) {
 		switch {
@@ -103,8 +103,9 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	}
 }
 
-// formatTapLine formats l in human-readable form. If requests were skipped, the
-// result starts with a line that reports how many.
+// formatTapLine formats one message of the waypoint's live request stream
+// (/tap) as human-readable text. If the stream skipped requests, the result
+// starts with a line that reports how many.
 func formatTapLine(l *admin.TapLine) string {
 	missed := ""
 	if l.MissedRequests > 0 {

@@ -70,7 +70,9 @@ client is watching, so the first figures appear after one interval.
 // A trafficSampler returns a waypoint's current cumulative traffic statistics.
 type trafficSampler func(context.Context) (*admin.TopSnapshot, error)
 
-// run prints the statistics of each interval until ctx is canceled.
+// run implements "waypoint top". After each refresh interval, it prints the
+// waypoint's traffic statistics for that interval to out, until ctx is
+// canceled.
 func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampler) error {
 	before, err := sample(ctx)
 	if err != nil {

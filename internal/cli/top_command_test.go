@@ -109,9 +109,9 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	}
 }
 
-// TestTopKeepsSamplingDuringLongInterval verifies that "waypoint top" samples
-// the waypoint within a long interval. Otherwise the waypoint would stop
-// collecting statistics.
+// TestTopKeepsSamplingDuringLongInterval verifies that "waypoint top" keeps
+// polling the waypoint between refreshes if the refresh interval is long. A
+// waypoint that is not polled stops collecting statistics.
 func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

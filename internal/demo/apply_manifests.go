@@ -97,9 +97,9 @@ func (s *environment) warnAboutPlugins() {
 	}
 }
 
-// pendingResource describes a resource whose current version the waypoint has
-// not yet accepted. It returns "" if the waypoint is up to date, and an error
-// if the waypoint has rejected a resource since the last update.
+// pendingResource describes an xDS resource whose current version the waypoint
+// has not yet acknowledged. It returns "" if the waypoint is up to date, and an
+// error if the waypoint has rejected a resource since the last update.
 func (s *environment) pendingResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.waypointServer.XDS().Snapshot(t)

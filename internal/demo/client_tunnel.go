@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// A clientTunnel is a tunnel from the frontend to the waypoint. HTTP/1.1 can
-// cancel a request only by closing its connection, and the waypoint treats an
-// orderly close as a half-close. So, like ztunnel when its client goes away, a
-// clientTunnel is reset if it is closed during a canceled request.
+// A clientTunnel is an HBONE tunnel that carries the user's demo requests to
+// the waypoint. If it is closed while its request is canceled, it resets the
+// stream, as ztunnel does when its client disconnects. A normal close would not
+// cancel an HTTP/1.1 request, because the waypoint treats it as a half-close.
 type clientTunnel struct {
 	net.Conn
 	request atomic.Pointer[http.Request] // in flight, or nil
@@ -27,8 +27,9 @@ func (t *clientTunnel) Close() error {
 	return t.Conn.Close()
 }
 
-// trackTunnel returns a context for forwarding r that associates r with the
-// tunnel that carries it, until done is called.
+// trackTunnel returns a context to use when forwarding r. With that context,
+// the clientTunnel that carries r can detect that r was canceled. Call the
+// returned function when the request has finished.
 func trackTunnel(r *http.Request) (ctx context.Context, done func()) {
 	var current atomic.Pointer[clientTunnel]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {

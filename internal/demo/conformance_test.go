@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// conformanceManifests is the intended configuration, from which the test plans
-// are generated.
+// conformanceManifests is the correct mesh configuration, from which the
+// conformance test requests and their expected decisions are generated.
 const conformanceManifests = cartMeshYAML + cartPoliciesYAML
 
 const cartMeshYAML = `

@@ -59,9 +59,9 @@ type exampleRequestFinder struct {
 // demo's startup.
 const maxExampleCandidates = 2000
 
-// find returns a request from clientPod that the policies allow if allowed is
-// true, or deny if it is false. It tries simple requests first. It returns nil
-// if it finds none.
+// findRequest returns an example request from clientPod. The policies allow the
+// request if wantAllowed is true, and deny it otherwise. Simple requests are
+// tried first. The result is nil if no such request is found.
 func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
 	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// readManifests reads the manifests in o.Paths and completes them with the
-// embedded ones. The notes are for the user.
+// readManifests reads the user's manifests from o.Paths and adds the built-in
+// defaults that they need. It also returns notes to print for the user.
 func readManifests(o Options) (files []manifests.File, notes []string, err error) {
 	paths, dir := o.Paths, "default"
 	if o.GenerateTraffic {
@@ -38,10 +38,10 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	return files, notes, nil
 }
 
-// dropUnrelatedSubdirectories handles subdirectories with files that are not
-// meant for the demo, such as older versions of the same objects. If own does
-// not load cleanly, it drops the subdirectories that are safe to ignore. It
-// returns the remaining files and the notes for the user.
+// dropUnrelatedSubdirectories removes manifests that are not meant for the
+// demo, such as older versions of the same objects. If userFiles does not load
+// cleanly, it drops the files in those subdirectories that are safe to ignore.
+// It returns the remaining files and notes to print for the user.
 func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
 	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
 		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory != "" }) {

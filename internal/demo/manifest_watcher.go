@@ -18,8 +18,8 @@ import (
 // manifests are reloaded, because editors write a file in several steps.
 const reloadDebounce = 100 * time.Millisecond
 
-// watchManifests sends on the channel changed whenever a manifest under root
-// changes. The root is a file, or a directory that is watched recursively.
+// watchManifests watches the file or directory tree at root. Whenever a
+// manifest there changes, it sends a value on the given channel.
 func watchManifests(root string, changed chan<- struct{}) (stop func(), err error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {

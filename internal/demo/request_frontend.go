@@ -182,9 +182,9 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 // name a client, provided that the account exists.
 const defaultClientAccount = "curl"
 
-// findClientPod returns the pod of the service account name, and creates a
-// client if the manifests have no such pod. If name is empty, it returns the
-// pod of curl, or else the first pod that is not behind a Service.
+// findClientPod returns a pod that runs as the named service account, and
+// creates one if the manifests have none. If name is empty, it returns the pod
+// of the account "curl", or else the first pod that is not behind a Service.
 func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	ns, account, ok := strings.Cut(name, "/")
 	if !ok {

@@ -45,9 +45,9 @@ type accessLogEntry struct {
 	Hint                string `json:"look_at"`
 }
 
-// A requestLog matches the requests that the client saw with the waypoint's
-// access log entries by x-request-id, and delivers the combined records to its
-// watchers.
+// A requestLog joins two views of each demo request: the client's, and the
+// waypoint's access log entry. It matches them by x-request-id and sends the
+// combined records to the channels that its watch method returns.
 type requestLog struct {
 	file *os.File
 	quit chan struct{}
@@ -134,9 +134,9 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 	l.pendingEntries[key] = e
 }
 
-// addRequest records a request as the client saw it. Watchers receive the
-// record once its access log entry has arrived, or immediately if the request
-// failed.
+// addRequest records a request as the client saw it. The record is sent to the
+// subscribed channels once its access log entry has arrived, or immediately if
+// the request failed.
 func (l *requestLog) addRequest(x *requestRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,7 +163,8 @@ func (l *requestLog) notifyWatchers(x *requestRecord) {
 	}
 }
 
-// watch returns a channel that receives each completed record.
+// watch returns a channel that receives a record for each demo request, once
+// the request has been matched with its access log entry or has failed.
 func (l *requestLog) watch() chan *requestRecord {
 	c := make(chan *requestRecord, 1000)
 	l.mu.Lock()

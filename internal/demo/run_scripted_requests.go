@@ -18,7 +18,8 @@ import (
 // differs from the expected one.
 var ErrUnexpectedResponse = errors.New("some responses were not as expected")
 
-// A probeResult is the outcome of one probe.
+// A probeResult holds the response to one scripted request of "waypoint demo
+// --once", and how it differs from the expected response.
 type probeResult struct {
 	stepTitle string
 	scriptedRequest
@@ -92,8 +93,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 	return nil
 }
 
-// manifestFiles returns the manifests for the step: base without the step's
-// omitted file, plus its extra files.
+// manifestFiles returns the manifests that are active during the step. These
+// are the files in base, without st.omittedFile and with st.extraFiles.
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
@@ -165,8 +166,8 @@ func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) 
 	}
 }
 
-// collectLogDetails waits for the access log entries of the probes and stores
-// their response code details in the results.
+// collectLogDetails waits for the access log entry of each scripted request,
+// and stores its response code details in the matching result in byID.
 func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*probeResult) {
 	timeout := time.After(3 * time.Second) // the log is flushed every second
 	missing := len(byID)

@@ -1,8 +1,8 @@
 package demo
 
-// A scenarioStep is a set of manifests and the probes to send while they are
-// active. The manifests are the default ones, without omittedFile and with
-// extraFiles.
+// A scenarioStep is one step of "waypoint demo --once": a set of manifests, and
+// the requests to send while they are active. The manifests are the default
+// ones, without omittedFile and with extraFiles.
 type scenarioStep struct {
 	title       string
 	omittedFile string
@@ -10,9 +10,10 @@ type scenarioStep struct {
 	probes      []scriptedRequest
 }
 
-// A probe is a request and its expected response. The expectations are derived
-// from the manifests and the documentation of AuthorizationPolicy and
-// HTTPRoute, not from the waypoint's behavior.
+// A scriptedRequest is a request that "waypoint demo --once" sends, with its
+// expected response. The expectations are derived from the manifests and the
+// documentation of AuthorizationPolicy and HTTPRoute, not from the waypoint's
+// behavior.
 type scriptedRequest struct {
 	method, path string
 	client       string // service account; empty means curl

@@ -68,7 +68,8 @@ type Options struct {
 	) admin.Sources
 }
 
-// An environment holds all running components of the demo.
+// An environment holds the running components of the demo: the control plane,
+// the CA, the waypoint, and the simulated client and destination nodes.
 type environment struct {
 	opts     Options
 	dir      string // temporary root of the pod's file system
@@ -215,8 +216,9 @@ func (s *environment) startControlPlane(ctx context.Context) error {
 	return nil
 }
 
-// publishMesh updates the control plane and the destination node for mesh. The
-// waypoint applies the change asynchronously; see waitUntilActive.
+// publishMesh sends the configuration of mesh to the demo's control plane and
+// updates the simulated pods. The waypoint applies the change asynchronously;
+// see waitUntilActive.
 func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",

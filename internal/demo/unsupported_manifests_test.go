@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// object returns a manifest. The id is NAMESPACE/NAME, optionally followed by a
-// comma and further metadata.
+// manifestYAML returns the manifest of a Kubernetes object. The argument id is
+// NAMESPACE/NAME, optionally followed by a comma and further metadata.
 func manifestYAML(kind, id, spec string) string {
 	version := map[string]string{
 		"Service": "v1", "Namespace": "v1", "AuthorizationPolicy": "security.istio.io/v1",
@@ -50,15 +50,16 @@ func servicePolicy(id, service, rest string) string {
 		fmt.Sprintf(`targetRefs: [{group: "", kind: Service, name: %s}], rules: [{}], %s`, service, rest))
 }
 
-// respondWith returns a VirtualService that responds to all requests for host.
+// directResponseYAML returns a VirtualService that responds to all requests for
+// host.
 func directResponseYAML(id, host string, status int) string {
 	return manifestYAML("VirtualService", id,
 		fmt.Sprintf("hosts: [%q], http: [{directResponse: {status: %d}}]", host, status))
 }
 
-// TestSkippingAllowsNoRequest verifies the response to a request for manifests
-// that the demo cannot simulate in full. Status 400 means that the Service
-// cannot be called.
+// TestSkippingAllowsNoRequest verifies that the demo does not allow a request
+// merely because it skips a manifest that it cannot simulate. Status 400 means
+// that the Service cannot be called.
 func TestSkippingAllowsNoRequest(t *testing.T) {
 	const (
 		hello     = "helloworld.default.svc.cluster.local"

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// waitLimit is long enough for a machine whose CPUs are overloaded. Only a
-// failing test waits that long.
+// waitLimit is the timeout of [Eventually] and [WaitFor]. It is long enough for
+// a machine whose CPUs are overloaded. Only a failing test waits that long.
 const waitLimit = 30 * time.Second
 
 // NoError stops the test if err is not nil.
@@ -27,8 +27,9 @@ func Must[T any](v T, err error) T {
 	return v
 }
 
-// Eventually calls check until it returns nil. After 30 seconds, it stops the
-// test with the description of the event and the last error.
+// Eventually calls the function check until it returns nil. After 30 seconds,
+// it fails the test with the last error and with event, which describes the
+// awaited condition.
 func Eventually(t testing.TB, event string, check func() error) {
 	t.Helper()
 	deadline := time.Now().Add(waitLimit)

@@ -32,9 +32,9 @@ type FileOptions struct {
 // kubelet's grace period is limited.
 const closeTimeout = 2 * time.Second
 
-// Files is the set of log files of a process. It holds one [File] per path,
-// however many configurations write to that path. A file stays open until
-// [Files.Close], even if no configuration uses it any longer.
+// Files is the set of log files that a process writes to. It holds one [File]
+// per path, which all access loggers with that path share. A file stays open
+// until [Files.Close], even if no configuration uses it any longer.
 type Files struct {
 	opts        FileOptions
 	onLost      func(path string, lines uint64) // see OnLost
@@ -136,9 +136,10 @@ func filesClosedError(path string) error { return fmt.Errorf("%s: log files are 
 // the buffer is dropped and counted. The file is opened on the first write.
 func (f *Files) Stdout() io.Writer { return stdoutWriter{f, false} }
 
-// Log is like [Files.Stdout], but the returned writer triggers a flush after
+// Log returns a non-blocking writer for /dev/stdout that triggers a flush after
 // each line. It is meant for the process's own log, which operators read during
-// an incident.
+// an incident. As with [Files.Stdout], each Write must contain one complete
+// line.
 func (f *Files) Log() io.Writer { return stdoutWriter{f, true} }
 
 type stdoutWriter struct {
@@ -297,8 +298,9 @@ func (f *File) reportDroppedLines() {
 // streams are used directly instead of being opened by path.
 func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == "/dev/stderr" }
 
-// flush writes the buffered lines to the file, and installs the slice spare as
-// the new buffer. It returns the old buffer, for use as spare in the next call.
+// flush writes the buffered log lines to the file. New lines are collected in
+// the slice spare from then on. flush returns the previous buffer, which the
+// caller passes as spare in the next call.
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf

@@ -39,8 +39,9 @@ type filteredSink struct {
 	sink   logSink
 }
 
-// A logSink writes records to one destination. Its log method must not block or
-// retain the record.
+// A logSink writes access log entries to one destination, such as a file or a
+// gRPC service. Its log method must not block, and must not retain the
+// telemetry record that it receives.
 type logSink interface {
 	log(r *telemetry.Record)
 }
@@ -93,8 +94,9 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 	return logs, unsupported
 }
 
-// compileSink compiles the typed_config of l into a sink. It returns a nil sink
-// and a nil error if the logger type is not supported.
+// compileSink returns the log destination that the typed_config of the access
+// logger l describes. It returns nil and a nil error if the logger type is not
+// supported.
 func compileSink(
 	l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any),
 ) (logSink, error) {
@@ -143,7 +145,8 @@ func unmarshalAndCompile(config *anypb.Any, m proto.Message, compile func() (log
 	return compile()
 }
 
-// A lineSink formats each record as one line and writes it to a file.
+// A lineSink is an access logger that writes one formatted line per request or
+// connection to a file.
 type lineSink struct {
 	lineFormat format.Line
 	file       *File
@@ -232,6 +235,6 @@ func (l *Logs) Wanted() telemetry.Details {
 	return l.requiredDetails
 }
 
-// Empty reports whether l has no loggers, in which case the caller can skip
-// filling in a record.
+// Empty reports whether l has no access loggers. If so, the caller does not
+// need to build a [telemetry.Record] for logging.
 func (l *Logs) Empty() bool { return l == nil || len(l.loggers) == 0 }

@@ -79,7 +79,8 @@ type headerMap map[string]string
 
 func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
 
-// TestFiltersSelectRecords runs each filter type against the same five records.
+// TestFiltersSelectRecords verifies which of five sample requests each type of
+// access log filter selects.
 func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
 		{

@@ -161,10 +161,10 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 
 var errStreamClosed = errors.New("log service closed the stream")
 
-// checkEnded discards the stream if the service has closed it since the last
-// batch, which Send would detect only one batch later. A service that rejects
-// the entries closes each stream immediately, and checkEnded then returns the
-// service's status as an error.
+// discardIfClosed discards the gRPC stream if the access log service has closed
+// it since the last batch. Send would detect that only one batch later. If the
+// service closed the stream to reject the entries, discardIfClosed returns its
+// status as an error.
 func (o *alsStream) discardIfClosed() error {
 	if o.stream == nil {
 		return nil

@@ -51,9 +51,10 @@ type ServiceOptions struct {
 	Log *slog.Logger
 }
 
-// Services is the set of log services (gRPC ALS and OpenTelemetry collectors)
-// of a process. It keeps one connection per service configuration, however many
-// listeners use that configuration. Its methods are safe for concurrent use.
+// Services manages a process's connections to remote log services, namely gRPC
+// access log services and OpenTelemetry collectors. All listeners with the same
+// service configuration share one connection. Its methods are safe for
+// concurrent use.
 type Services struct {
 	opts   ServiceOptions
 	counts delivery.Counts
@@ -109,9 +110,9 @@ func (s *Services) Close(ctx context.Context) {
 	wg.Wait()
 }
 
-// getOrCreateQueue returns the queue for the service with the given
-// configuration, and calls create if there is none yet. It returns an error if
-// s is closed.
+// getOrCreateQueue returns the queue of log entries for the remote log service
+// with the given configuration. If there is none yet, it calls the function
+// create. It returns an error if s is closed.
 func (s *Services) getOrCreateQueue(config proto.Message, create func() *entryQueue) (*entryQueue, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(config)
 	if err != nil {

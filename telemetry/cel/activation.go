@@ -6,9 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// An activation resolves the variables of a CEL expression from one record. The
-// values that it returns are valid only while the expression is being
-// evaluated.
+// An activation resolves the variables of a CEL expression from the telemetry
+// record of one request or connection. The values that it returns are valid
+// only while the expression is being evaluated.
 type activation struct {
 	env    *Env
 	record *telemetry.Record
@@ -37,8 +37,9 @@ func attributeFuncFor(variable string) attributeFunc {
 	return nil
 }
 
-// isVariable reports whether name is a CEL variable that this package defines.
-// A peer variable may still be absent from a particular record.
+// isVariable reports whether name is a top-level CEL variable that this package
+// defines, such as request. A variable that describes a peer workload may still
+// have no value for a particular request.
 func isVariable(name string) bool {
 	switch name {
 	case "metadata", "filter_state", "upstream_filter_state", "node", "downstream_peer", "upstream_peer":

@@ -146,9 +146,10 @@ func connectionAttribute(a *activation, name string) (ref.Val, bool) {
 	return tlsAttribute(r.TLS, name)
 }
 
-// tlsAttribute returns the named TLS attribute, such as tls_version or a
-// property of the peer certificate. t is nil if there was no TLS handshake. The
-// results are those of an [attributeFunc].
+// tlsAttribute returns the CEL value of the named TLS attribute, such as
+// tls_version or a property of the peer certificate. t is nil if there was no
+// TLS handshake. The value is nil if the attribute is not set. The second
+// result is false if no attribute has that name.
 func tlsAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
 	var get func(*x509.Certificate) string
 	switch name {

@@ -15,7 +15,8 @@ import (
 )
 
 // An Env compiles CEL expressions. Its methods are safe for concurrent use. The
-// zero value is ready to use and has an empty node.
+// zero value is ready to use; its attribute xds.node describes an empty Envoy
+// node.
 type Env struct {
 	node *corev3.Node
 

@@ -41,10 +41,10 @@ func (p *Program) Append(dst []byte, r *telemetry.Record) (out []byte, ok bool) 
 }
 
 // AppendJSON evaluates the expression for r and appends the result to dst for
-// use in JSON. Numbers, bools, maps and lists keep their type. For any other
-// value, text is true, and the appended bytes are a string that the caller must
-// escape and quote. If evaluation fails, AppendJSON appends nothing and ok is
-// false.
+// use in JSON. Numbers, bools, maps and lists are appended as JSON. Any other
+// value is appended as a raw string that the caller must escape and quote, and
+// the result named text is then true. If evaluation fails, AppendJSON appends
+// nothing and ok is false.
 func (p *Program) AppendJSON(dst []byte, r *telemetry.Record) (out []byte, text, ok bool) {
 	v := p.eval(r)
 	if v == nil {
@@ -54,7 +54,8 @@ func (p *Program) AppendJSON(dst []byte, r *telemetry.Record) (out []byte, text,
 	return out, text, true
 }
 
-// Text is like [Program.Append] but returns the result as a string.
+// Text evaluates the expression for r and returns the result as a string,
+// formatted as Envoy prints it. It returns false if evaluation fails.
 func (p *Program) Text(r *telemetry.Record) (string, bool) {
 	var buf [64]byte
 	out, ok := p.Append(buf[:0], r)

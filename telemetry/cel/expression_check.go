@@ -100,9 +100,10 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	}
 }
 
-// checkAttribute records operand.name as unavailable if no record can have that
-// attribute. It reports whether operand is a variable with a fixed set of
-// attributes, such as request.
+// checkAttribute checks a field selection such as request.path, given as
+// operand and name. If the proxy never provides that attribute, it is added to
+// c.unavailableAttributes. The result reports whether operand is a variable
+// with a fixed set of attributes.
 func (c *exprChecker) checkAttribute(operand ast.Expr, name string, locals []string) bool {
 	if operand.Kind() != ast.IdentKind || slices.Contains(locals, operand.AsIdent()) {
 		return false

@@ -25,7 +25,7 @@ type mapSource interface {
 	keys() []string
 }
 
-// A lazyMap adapts a [mapSource] to a CEL map.
+// A lazyMap is a CEL map whose values are computed on demand by a [mapSource].
 type lazyMap struct{ mapSource }
 
 func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
@@ -82,8 +82,8 @@ func (m lazyMap) Equal(ref.Val) ref.Val { return types.False }
 func (m lazyMap) Type() ref.Type        { return types.MapType }
 func (m lazyMap) Value() any            { return m }
 
-// An attributeMap is the [mapSource] for a CEL variable with a fixed set of
-// attributes, such as request or response.
+// An attributeMap provides the fields of a CEL variable with a fixed set of
+// attributes, such as request or response. It implements [mapSource].
 type attributeMap struct {
 	activation *activation
 	get        attributeFunc
@@ -256,8 +256,9 @@ func (l labelMap) find(key string) ref.Val {
 func (l labelMap) keys() []string { return nil }
 
 // A labelValue is a CEL string that holds the value of a workload label and
-// also supports the field ".value". Up to Istio 1.24 labels were key-value
-// objects, so the expressions used for dashboards contain labels['app'].value.
+// also supports the field ".value". Up to Istio 1.24, labels were key-value
+// objects, so existing Telemetry resources contain expressions such as
+// labels['app'].value.
 type labelValue struct{ types.String }
 
 // Get implements traits.Indexer to support the field ".value".

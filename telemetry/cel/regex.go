@@ -49,9 +49,10 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 	},
 }
 
-// withSubmatches matches re against values[0], passes the capture groups to the
-// callback result, and returns the callback's value. It returns a CEL error if
-// values[0] is not a string or does not match.
+// withSubmatches matches the regular expression re against the string
+// values[0]. It returns the value that the callback fromGroups computes from
+// the capture groups. It returns a CEL error if values[0] is not a string or
+// does not match.
 func withSubmatches(re *regexp.Regexp, values []ref.Val, fromGroups func(group func(int) string) ref.Val) ref.Val {
 	text, ok := values[0].(types.String)
 	if !ok {

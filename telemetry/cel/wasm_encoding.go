@@ -12,11 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Raw returns the value at an attribute path, such as "request", "headers",
-// "host", in the encoding that Envoy uses for Wasm plugins. Strings are
-// unchanged, numbers are eight bytes in little-endian order, timestamps and
-// durations are nanoseconds, and maps and lists are encoded with [Pairs]. ok is
-// false if there is no value at path.
+// Raw returns the value of an Envoy attribute in the encoding that Wasm plugins
+// expect. The attribute is given as path segments, such as "request",
+// "headers", "host". Strings are unchanged, numbers are eight bytes in
+// little-endian order, timestamps and durations are nanoseconds, and maps and
+// lists are encoded with [Pairs]. ok is false if the attribute has no value for
+// r.
 func (e *Env) Raw(r *telemetry.Record, path ...string) (value []byte, ok bool) {
 	defer func() { // cel-go may panic, as in eval
 		if recover() != nil {

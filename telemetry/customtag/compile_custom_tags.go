@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// A Tag is a compiled custom tag. It is immutable.
+// A Tag is the compiled form of an Envoy custom tag, which adds a named value
+// to trace spans or access log entries. It is immutable.
 type Tag struct {
 	Name string
 	// Type is the type to which the value is converted by exporters that

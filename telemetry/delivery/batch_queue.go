@@ -53,7 +53,8 @@ type QueueOptions[T any] struct {
 	Losses LossLogger
 }
 
-// Counts counts the items put into one or more queues, by delivery outcome.
+// Counts counts the spans or log entries that were sent, dropped or not
+// accepted. Several queues can share one Counts.
 type Counts struct {
 	Sent    atomic.Uint64
 	Dropped atomic.Uint64 // never sent because the queue was full
@@ -156,9 +157,9 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	}
 }
 
-// takePending removes and returns the pending items, and reports whether the
-// queue has been stopped. The items count against the buffer limit until
-// releaseBufferSpace is called.
+// takePending removes and returns the spans or log entries that are waiting to
+// be sent, and reports whether the queue has been stopped. They still count
+// toward the queue's size limit until releaseBufferSpace is called.
 func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -177,8 +178,9 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	return dropped
 }
 
-// stopIfEmpty marks the sending goroutine as stopped and returns true, unless
-// new items arrived while the goroutine was closing the connection.
+// stopIfEmpty reports whether the sending goroutine may exit, and if so, marks
+// it as stopped. It returns false if new items were queued while the goroutine
+// was closing the connection to the collector.
 func (q *Queue[T]) stopIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

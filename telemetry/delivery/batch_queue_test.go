@@ -33,9 +33,10 @@ func newStringQueue(
 	})
 }
 
-// TestBufferIsReleasedForEveryOutcome verifies that an item frees its buffer
-// space however its delivery ends, so that a buffer for one item can pass any
-// number of items in sequence.
+// TestBufferIsReleasedForEveryOutcome verifies that a queued item stops
+// counting toward the queue's size limit, whether or not its delivery succeeds.
+// A queue with capacity for one item must be able to send any number of items
+// in sequence.
 func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		sendErr error

@@ -10,10 +10,11 @@ import (
 // easy to find afterward.
 const Quiet = time.Minute
 
-// LossLogger logs the delivery problems of one collector. It logs when a batch
-// has to be retried, when items are lost, once per [Quiet] interval while
-// losses continue, and when the collector recovers. It is not safe for
-// concurrent use; only the queue's goroutine calls its methods.
+// LossLogger logs problems with delivering spans or log entries to one
+// collector. It logs when a batch has to be retried, when items are lost, and
+// when the collector recovers. While losses continue, it logs once per [Quiet]
+// interval. It is not safe for concurrent use; only the queue's goroutine calls
+// its methods.
 type LossLogger struct {
 	// Log is the destination of the messages. Its attributes should identify
 	// the collector.
@@ -29,9 +30,9 @@ type LossLogger struct {
 	lastErr                                   error
 }
 
-// Waits records that a batch has to be retried because of err. It logs a
-// warning unless the problem has already been reported or the last such warning
-// is less than [Quiet] old.
+// Waits records that sending a batch of spans or log entries failed with err
+// and will be retried. It logs a warning, unless the problem has already been
+// reported or the previous such warning was logged within the [Quiet] interval.
 func (l *LossLogger) Waits(err error) {
 	if now := time.Now(); !l.failing && now.Sub(l.lastRetryLog) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
@@ -39,10 +40,12 @@ func (l *LossLogger) Waits(err error) {
 	}
 }
 
-// Add records that n items were lost because of err. [LossLogger.Tell] or
-// [LossLogger.End] logs the loss later. If n is 0 and err is non-nil, err is a
-// warning from a collector that accepted every item (see [Rejected]), and Add
-// logs it at most once per [Quiet] interval.
+// Add records that n spans or log entries were lost because of err.
+// [LossLogger.Tell] or [LossLogger.End] logs the loss later.
+//
+// If n is 0 and err is non-nil, err is a warning from a collector that accepted
+// every item; see [Rejected]. Add logs such a warning at most once per [Quiet]
+// interval.
 func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
 		l.lostCount, l.lastErr = l.lostCount+n, err
@@ -52,10 +55,10 @@ func (l *LossLogger) Add(n uint64, err error) {
 	}
 }
 
-// Tell logs the recorded losses if the last loss message is at least [Quiet]
-// old. The argument accepted is true if the collector has just accepted a
-// batch. If so, and no losses are pending, Tell logs that the collector has
-// recovered from a previously logged problem.
+// Tell logs how many spans or log entries have been lost, at most once per
+// [Quiet] interval. The argument accepted is true if the collector has just
+// accepted a batch. If it has, and no losses remain to be logged, Tell logs
+// that the collector has recovered from a previously logged problem.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostCount > 0 && time.Since(l.lastLossLog) >= Quiet:
@@ -66,8 +69,9 @@ func (l *LossLogger) Tell(accepted bool) {
 	}
 }
 
-// End immediately logs the items lost since the last message, if any. A queue
-// calls it before its goroutine exits. l remains usable afterward.
+// End immediately logs the number of spans or log entries lost since the last
+// message, if any. A [Queue] calls it before its sending goroutine exits. l
+// remains usable afterward.
 func (l *LossLogger) End() {
 	if l.lostCount > 0 {
 		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,

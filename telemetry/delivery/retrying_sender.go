@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// Retry timing. The pause between attempts starts at FirstPause and doubles up
-// to LongestPause, with jitter. The first retries are quick because a collector
+// These constants control how the delivery of a batch to a collector is
+// retried. The pause between attempts starts at FirstPause and doubles up to
+// LongestPause, with jitter. The first retries are quick because a collector
 // behind a Service restarts in a second or two.
 const (
 	FirstPause   = 250 * time.Millisecond
@@ -69,10 +70,10 @@ type Sender struct {
 	currentTimeout time.Duration // 0 means Timeout
 }
 
-// Send calls attempt until it succeeds or fails permanently, ctx is done, or
-// the batch is older than s.Keep. An attempt is retried if it times out or
-// returns a [RetryableError]. since is the time at which the newest item in the
-// batch was queued.
+// Send delivers one batch by calling the function attempt. It retries if the
+// call times out or returns a [RetryableError], until ctx is done or the batch
+// is older than s.Keep. The batch's age is measured from the argument since,
+// the time at which its newest item was queued.
 //
 // Send always makes at least one attempt, however old the batch is. It returns
 // the error of the last attempt.
@@ -104,11 +105,11 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 	}
 }
 
-// attemptOnce calls attempt with the current timeout, and returns a
-// [RetryableError] error if the call times out.
+// attemptOnce tries once to send a batch, by calling the function attempt with
+// the current timeout. It returns a [RetryableError] if the call times out.
 //
-// A collector that timed out may still have received the batch, so one that is
-// merely slow would receive every batch repeatedly. To avoid that, the timeout
+// A collector that timed out may still have received the batch, so a slow
+// collector would receive every batch repeatedly. To avoid that, the timeout
 // doubles after each timeout and is reset once the collector responds quickly
 // again.
 func (s *Sender) attemptOnce(ctx context.Context, attempt func(context.Context) error) error {

@@ -36,8 +36,9 @@ func sendOneBatch(
 	})
 }
 
-// TestBatchWaitsForCollector verifies that a collector that is down for most of
-// Keep receives the batch within seconds of recovering.
+// TestBatchWaitsForCollector simulates a collector that is down for most of the
+// retry period, [Keep]. It verifies that the collector receives the batch
+// within seconds of recovering.
 func TestBatchWaitsForCollector(t *testing.T) {
 	const downtime = 4 * time.Minute
 	waited := 0
@@ -67,8 +68,9 @@ func TestBatchWaitsForCollector(t *testing.T) {
 	})
 }
 
-// TestExpiredBatchIsAbandoned verifies that retries stop after Keep, and that a
-// batch that has already expired in the queue gets exactly one attempt.
+// TestExpiredBatchIsAbandoned verifies that a batch is no longer retried once
+// it is older than the retry period, [Keep]. A batch that expired while it was
+// queued must still get exactly one attempt.
 func TestExpiredBatchIsAbandoned(t *testing.T) {
 	busy := func(context.Context, int) error { return &RetryableError{Err: errBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {

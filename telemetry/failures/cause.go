@@ -184,9 +184,9 @@ func (c Cause) stage() failureStage {
 	return stageUnknown
 }
 
-// OfAskedService reports whether the failure was caused by the client or by a
-// filter. Such a failure is attributed to the service that the client
-// addressed, regardless of the route's destination.
+// OfAskedService reports whether a failure with this cause is attributed to the
+// service that the client called, rather than to the route's destination. That
+// is the case for failures caused by the client or by a filter.
 func (c Cause) OfAskedService() bool { return c.stage() == stageClient || c.stage() == stageFilter }
 
 // Title returns a short description of the cause that does not refer to any

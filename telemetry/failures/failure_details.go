@@ -74,8 +74,9 @@ type Failure struct {
 	Has []string `json:"has,omitempty"`
 }
 
-// A Phase names the part of request processing in which a timed-out request
-// spent most of its time, for a delay that the endpoint did not cause.
+// A Phase is the part of request processing in which a request that timed out
+// spent most of its time. It is used only for delays that the upstream endpoint
+// did not cause, such as an injected fault delay.
 type Phase string
 
 // The values of [Failure.Phase].

@@ -45,8 +45,9 @@ func (f *Failure) explain() (reason, hint string) {
 		"Check the response code details in the access log."
 }
 
-// explainTimeoutPhase returns the reason and the hint for a request that timed
-// out in f.Phase.
+// explainTimeoutPhase returns the log message and the troubleshooting hint for
+// a timeout that the endpoint did not cause. f.Phase specifies where the
+// request spent its time.
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
@@ -380,8 +381,9 @@ func (f *Failure) ruleName() string {
 	return f.Rule.String()
 }
 
-// allRuleNames returns the names of f.Rule and f.Others, the resources none of
-// whose route rules matched, joined by "and".
+// allRuleNames returns the names of the routing resources in f.Rule and
+// f.Others, joined by "and". It is used when none of their rules matched the
+// request.
 func (f *Failure) allRuleNames() string {
 	names := []string{f.Rule.String()}
 	for _, o := range f.Others {

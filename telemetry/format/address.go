@@ -29,12 +29,15 @@ func addressOperator(form addressForm, getAddress func(*record) netip.AddrPort) 
 	}
 }
 
-// maskedAddressBuilder returns the builder for an operator such as
-// %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. A numeric operator argument is a
-// prefix length, and the operator then prints a CIDR such as "10.1.0.0/16". Any
-// other argument is ignored, as in Envoy. If the function internal returns an
-// Envoy internal address, that address is printed unchanged, or as an empty
-// string if there is a prefix length.
+// addressWithoutPortBuilder returns the function that compiles an access log
+// operator such as %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. The operator
+// prints the IP address from getAddress. A numeric operator argument is a
+// prefix length, which makes it print a CIDR such as "10.1.0.0/16". Any other
+// argument is ignored, as in Envoy.
+//
+// If getInternalAddress returns an Envoy internal address (envoy://...), the
+// operator prints that address instead, or an empty string if there is a prefix
+// length.
 func addressWithoutPortBuilder(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (operator, error) {
@@ -94,9 +97,9 @@ func upstreamLocalInternalAddr(r *record) string {
 	return r.Link.LocalText
 }
 
-// upstreamPortBuilder returns the builder for an operator that prints the port
-// of an upstream address. An Envoy internal address has no port, so the value
-// is then absent in JSON and empty in text.
+// upstreamPortBuilder returns the function that compiles an access log operator
+// for the port of an upstream address. An Envoy internal address (envoy://...)
+// has no port, so the value is then absent in JSON and empty in text.
 func upstreamPortBuilder(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (compiledCommand, error) {

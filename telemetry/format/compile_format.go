@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// A valueKind is the kind of value that an operator has appended.
+// A valueKind specifies whether an access log operator produced a string, raw
+// JSON or no value.
 type valueKind uint8
 
 const (
@@ -133,8 +134,9 @@ func Compile(s string, o Options) (*Format, error) {
 // false if the format contains any.
 func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isConst }
 
-// Append formats r and appends the result to dst. Absent values are printed as
-// "-", or omitted if [Options.OmitEmpty] was set.
+// Append evaluates the format for the request or connection r and appends the
+// resulting text to dst. Absent values are printed as "-", or omitted if
+// [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 	for i := range f.steps {
 		s := &f.steps[i]
@@ -186,7 +188,9 @@ func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 // would escape to the heap, because operators are called indirectly.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// AppendValue is like [Format.Value] but appends the result to dst.
+// AppendValue appends the formatted header value or span tag for r to dst. ok
+// is false if the format consists only of operators whose values are absent.
+// See [Format.Value].
 func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
 	if f.isConst {
 		return append(dst, f.constantOutput...), true

@@ -245,8 +245,9 @@ func TestJSONFormatOutput(t *testing.T) {
 	}
 }
 
-// TestValueReportsAbsence verifies that Value, which is used for header values
-// and tags, returns false instead of "-" for an absent value.
+// TestValueReportsAbsence verifies that [Format.Value], which is used for
+// header values and span tags, returns false instead of "-" for an absent
+// value.
 func TestValueReportsAbsence(t *testing.T) {
 	for _, c := range []struct {
 		format, want string

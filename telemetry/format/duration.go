@@ -24,8 +24,8 @@ func durationOperator(getTime func(*record) telemetry.Millis, unit time.Duration
 	}
 }
 
-// sinceStartOperator returns an operator that prints the milliseconds from the
-// start of the request to the moment that get selects.
+// sinceStartOperator returns an access log operator that prints the
+// milliseconds from the start of the request to the event that getTime selects.
 func sinceStartOperator(getTime func(*telemetry.Timing) telemetry.RelativeTime) operator {
 	return millisOperator(func(r *record) telemetry.Millis { return getTime(&r.Timing).SinceStart() })
 }

@@ -16,8 +16,8 @@ import (
 
 type record = telemetry.Record
 
-// A compiledCommand holds the operators of one format command, for use in text
-// and in JSON.
+// A compiledCommand is the compiled form of one access log operator, such as
+// %RESPONSE_CODE%. It has separate implementations for text and for JSON.
 type compiledCommand struct {
 	// textOp is used in text formats, and in JSON values that also contain
 	// other text.
@@ -29,8 +29,9 @@ type compiledCommand struct {
 	getString stringGetter
 }
 
-// A stringGetter returns a string from a record and reports whether the string
-// is present. Most fields of an access log line are read this way.
+// A stringGetter returns one string from the telemetry record of a request or
+// connection, and reports whether the string is present. Most fields of an
+// access log line are read this way.
 type stringGetter func(*record) (text string, ok bool)
 
 func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
@@ -51,9 +52,10 @@ func (v stringGetter) toCommand(maxBytes int) compiledCommand {
 	return b
 }
 
-// textAndJSONCommands holds the builders of the format commands that print
-// differently in a text format than as the entire value of a JSON key. These
-// builders apply the :LENGTH limit themselves.
+// textAndJSONCommands holds the compile functions of the access log operators
+// whose output depends on where they are used. They print one form in text and
+// another when they are the entire value of a JSON key. These functions apply
+// the :LENGTH limit themselves.
 var textAndJSONCommands = map[string]func(formatToken, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
@@ -148,9 +150,9 @@ func Operators() []string {
 	return all
 }
 
-// truncateOperator returns an operator that truncates the output of op to max
-// bytes, which implements :LENGTH. A negative max means no limit. If json is
-// true, only strings are truncated.
+// truncateOperator returns an operator that truncates the output of op to
+// maxBytes, which implements the :LENGTH suffix. A negative maxBytes means no
+// limit. If stringsOnly is true, values of other types are not truncated.
 func truncateOperator(op operator, maxBytes int, stringsOnly bool) operator {
 	if maxBytes < 0 {
 		return op
@@ -165,8 +167,8 @@ func truncateOperator(op operator, maxBytes int, stringsOnly bool) operator {
 	}
 }
 
-// stringOperator returns an operator that prints the string returned by get. An
-// empty string is treated as absent.
+// stringOperator returns an access log operator that prints the string returned
+// by getValue. An empty string is treated as absent.
 func stringOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
@@ -177,8 +179,9 @@ func stringOperator(getValue func(*record) string) operator {
 	}
 }
 
-// underscoredOperator is like stringOperator but replaces whitespace with
-// underscores, so that the value remains a single field in a text log.
+// underscoredOperator returns an access log operator that prints the string
+// returned by getValue, with whitespace replaced by underscores. The value thus
+// remains a single field in a text log.
 func underscoredOperator(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
@@ -241,8 +244,9 @@ var recordFieldCommands = map[string]stringGetter{
 
 func presentIfNonEmpty(s string) (string, bool) { return s, s != "" }
 
-// noArgOperators holds the operators of the commands that have no argument and
-// are not in recordFieldCommands.
+// noArgOperators holds the access log operators that have no argument, such as
+// %RESPONSE_CODE%. Those that only print a string field are in
+// recordFieldCommands instead.
 var noArgOperators = map[string]operator{
 	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
@@ -376,12 +380,14 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_PEER_IP_SAN":  upstreamCertOperator(certIPSANs),
 }
 
-// closeTypeOperator returns an operator that prints how a connection was
-// closed. It prints "Normal" if hasValue returns true, and is absent otherwise.
+// closeTypeOperator returns an access log operator that prints how a connection
+// was closed. It prints "Normal" if hasValue returns true, and has no value
+// otherwise.
 //
-// For an HTTP request, the connections are still open when the line is written.
-// For a TCP session, the proxy itself closes the upstream connection, and the
-// way in which the client closed its connection is unknown.
+// No other close type is known when the line is written. For an HTTP request,
+// the connections are still open. For a TCP session, the proxy itself closes
+// the upstream connection, and it does not know how the client closed its
+// connection.
 func closeTypeOperator(hasValue func(*record) bool) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !hasValue(r) {

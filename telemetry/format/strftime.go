@@ -17,14 +17,14 @@ func layoutStep(l string) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
-// zeroPaddedStep returns a step that prints the number returned by get, padded
-// with zeros to at least n digits.
+// zeroPaddedStep returns a function that appends one numeric field of a time,
+// padded with zeros to at least n digits. getNumber extracts the field.
 func zeroPaddedStep(n int, getNumber func(time.Time) int) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
-// spacePaddedStep returns a step that prints the number returned by get, padded
-// with a leading space to two characters.
+// spacePaddedStep returns a function that appends one numeric field of a time,
+// padded with a leading space to two characters. getNumber extracts the field.
 func spacePaddedStep(getNumber func(time.Time) int) timeFormatStep {
 	return func(dst []byte, t time.Time) []byte {
 		v := getNumber(t)
@@ -126,9 +126,10 @@ func parseConversion(s string) (timeFormatStep, int) {
 	return parsePaddedConversion(s)
 }
 
-// parseZoneOffset parses the conversions %:z, %::z and %:::z, which print the
-// time zone offset with colons. The last form omits the minutes if they are
-// zero. The results are those of parseConversion.
+// parseZoneOffset parses the strftime conversions %:z, %::z and %:::z, which
+// print the time zone offset with colons. The last form omits the minutes if
+// they are zero. It returns the formatting function, or nil if the conversion
+// is invalid, and the number of bytes consumed.
 func parseZoneOffset(s string) (timeFormatStep, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
@@ -147,9 +148,10 @@ func parseZoneOffset(s string) (timeFormatStep, int) {
 	return nil, 1
 }
 
-// parsePaddedConversion parses a conversion that has a GNU C library flag, a
-// width or both, such as %-d, %_H, %^a or %5Y. The results are those of
-// parseConversion.
+// parsePaddedConversion parses a strftime conversion that has a GNU C library
+// flag, a width or both, such as %-d, %_H, %^a or %5Y. It returns the
+// formatting function, or nil if the conversion is invalid, and the number of
+// bytes consumed.
 func parsePaddedConversion(s string) (timeFormatStep, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
@@ -185,8 +187,9 @@ func parsePaddedConversion(s string) (timeFormatStep, int) {
 	}, n + 1
 }
 
-// parseExtendedConversion parses a conversion that starts with the E modifier,
-// such as %E3S or %Ez. The results are those of parseConversion.
+// parseExtendedConversion parses a strftime conversion that starts with the E
+// modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
+// the conversion is invalid, and the number of bytes consumed.
 func parseExtendedConversion(s string) (timeFormatStep, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction

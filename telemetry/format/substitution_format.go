@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A Line is a compiled text or JSON format. Its Append method formats a record
-// and appends the result to dst.
+// A Line is a compiled text or JSON access log format. Its Append method
+// appends the log line for one request or connection to dst.
 type Line interface {
 	Append(dst []byte, r *telemetry.Record) []byte
 }

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// timeOperatorBuilder returns the builder for a time operator such as
-// %START_TIME(format)%. get selects the time, and local selects the local time
-// zone instead of UTC. The operator's argument is a format for
-// compileTimeFormat. The default format is 2006-01-02T15:04:05.000Z, with the
+// timeOperatorBuilder returns the function that compiles an access log operator
+// such as %START_TIME(format)%. The operator prints the time from getTime in
+// UTC, or in the local time zone if useLocalZone is true. Its argument is a
+// strftime format. The default format is 2006-01-02T15:04:05.000Z, with the
 // zone offset in place of Z for local time.
 func timeOperatorBuilder(
 	useLocalZone bool, getTime func(*record) (time.Time, bool),

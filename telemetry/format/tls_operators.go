@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// downstreamTLSOperator returns an operator that prints a property of the
-// downstream TLS handshake. The value is absent if there was no handshake or
-// get returns "".
+// downstreamTLSOperator returns an access log operator that prints a property
+// of the downstream TLS handshake. The value is absent if there was no
+// handshake or getProperty returns "".
 func downstreamTLSOperator(getProperty func(*telemetry.TLS) string) operator {
 	return stringOperator(func(r *record) string {
 		if r.TLS == nil || r.TLS.State == nil {
@@ -127,9 +127,9 @@ func upstreamConnTLS(r *record) *telemetry.TLS {
 
 func downstreamConnTLS(r *record) *telemetry.TLS { return r.TLS }
 
-// upstreamTLSOperator returns an operator that prints a property of the TLS
-// handshake with the endpoint. The value is absent if there was no handshake or
-// get returns "".
+// upstreamTLSOperator returns an access log operator that prints a property of
+// the TLS handshake with the upstream endpoint. The value is absent if there
+// was no handshake or getProperty returns "".
 func upstreamTLSOperator(getProperty func(*telemetry.TLS) string) operator {
 	return stringOperator(func(r *record) string {
 		if t := upstreamConnTLS(r); t != nil {

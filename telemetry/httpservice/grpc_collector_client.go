@@ -48,9 +48,9 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 	return g, err
 }
 
-// A Remote is a collector that is configured by an Envoy GrpcService. Its
-// connection is created on demand, including after [Remote.Close]. It is not
-// safe for concurrent use.
+// A Remote manages the gRPC connection to a trace or log collector that an
+// Envoy GrpcService describes. The connection is created on demand, including
+// after [Remote.Close]. It is not safe for concurrent use.
 type Remote struct {
 	Headers metadata.MD
 	Timeout time.Duration // time limit for one request

@@ -60,8 +60,8 @@ type Options struct {
 	Timeout time.Duration
 }
 
-// A Client posts batches to one HTTP collector. Its methods are safe for
-// concurrent use.
+// A Client posts batches of spans or log entries to one HTTP collector. Its
+// methods are safe for concurrent use.
 type Client struct {
 	// URL is the request URL, for exporters that use [Client.HTTP] directly.
 	// Its scheme is always http, because the dialer handles TLS.
@@ -95,9 +95,9 @@ func New(s *corev3.HttpService, o Options) (*Client, error) {
 	return c, nil
 }
 
-// addHeader evaluates the configured header h, which is sent with every request
-// to a collector, and passes its name and value to add. It skips a header whose
-// value is absent.
+// addHeader computes the value of h, a header that is configured for every
+// request to a collector. It passes the header's name and value to the callback
+// add, unless the value is absent.
 func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) error {
 	f, err := format.Compile(h.GetValue(), o.Format)
 	if err != nil {

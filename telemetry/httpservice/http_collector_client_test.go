@@ -83,9 +83,9 @@ func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 	}
 }
 
-// TestPostStopsRetrying verifies that Post does not retry if Retry-After
-// exceeds Patience, and that it stops retrying an unreachable collector when
-// the caller's context ends.
+// TestPostStopsRetrying verifies that [Client.Post] does not retry if the
+// Retry-After delay exceeds its time limit, [Patience]. It must also stop
+// retrying an unreachable collector when the caller's context ends.
 func TestPostStopsRetrying(t *testing.T) {
 	t.Run("Retry-After", func(t *testing.T) {
 		t.Parallel()

@@ -62,9 +62,9 @@ func NewDecisions(now func() time.Time) *Decisions {
 	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
 }
 
-// Use returns one counter for each element of labels, and creates the series if
-// necessary. The series are kept at least until the caller calls release, which
-// it must do exactly once.
+// Use returns a decision counter for each of the given label sets, and creates
+// its Prometheus series if necessary. The series are exported at least until
+// the caller calls the returned function, which it must do exactly once.
 func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

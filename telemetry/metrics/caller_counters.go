@@ -8,8 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// maxCallers limits the pairs of caller and Service that [Routes] counts. More
-// pairs are counted under the caller and Service "other".
+// maxCallers is the maximum number of client and Service pairs that [Routes]
+// counts separately. Further pairs are counted under the client and Service
+// name "other".
 const maxCallers = 5000
 
 // A CallerKey identifies the traffic from one caller to one Service.
@@ -58,7 +59,8 @@ func (t *Routes) observeCaller(r *telemetry.Record, service string) {
 	}
 }
 
-// addCaller returns the counters for key, or nil if counting has stopped.
+// addCaller returns the request counters for the client and Service in key, and
+// creates them if necessary. It returns nil if counting has stopped.
 func (t *Routes) addCaller(key CallerKey) *callerCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,9 +76,10 @@ func (t *Routes) addCaller(key CallerKey) *callerCounters {
 	return t.callers[key]
 }
 
-// Callers returns the counts by caller and Service, sorted by Service and then
-// by caller. They cover the same period as those of [Routes.Snapshot]. Callers
-// does not start or extend the counting.
+// Callers returns the request counts for each pair of client identity and
+// Service, sorted by Service and then by client. They cover the same period as
+// the counts of [Routes.Snapshot]. Unlike Snapshot, Callers does not turn
+// counting on or keep it on.
 func (t *Routes) Callers() []CallerCounts {
 	if t == nil {
 		return nil

@@ -156,8 +156,9 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 	return s
 }
 
-// expire removes the series that have been unused for longer than maxIdle or
-// their own idle timeout, whichever is shorter. The caller must hold c.mu.
+// removeIdleSeries removes the series that have been unused for longer than
+// maxIdle or their own idle timeout, whichever is shorter. The caller must hold
+// c.mu.
 func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration) {
 	for id, s := range c.series {
 		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {

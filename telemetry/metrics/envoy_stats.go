@@ -32,9 +32,10 @@ type Stats struct {
 	sources []Source
 }
 
-// A Source provides stats that are computed each time the stats are read, such
-// as those that appear and disappear with the configuration. It calls add once
-// per stat. monotonic is true for a counter and false for a gauge.
+// A Source is a callback that reports Envoy-style stats whose values are
+// computed each time the stats are read. It suits stats that appear and
+// disappear with the configuration. It calls the function add once per stat,
+// with monotonic set to true for a counter and false for a gauge.
 type Source func(add func(value uint64, monotonic bool, template string, values ...string))
 
 // Source registers f as a source of stats. f may be called from any goroutine,
@@ -121,8 +122,9 @@ func (s *Stats) GaugeFunc(f func() uint64, template string, values ...string) {
 	s.registerFunc(f, false, template, values)
 }
 
-// CounterFunc is like [Stats.GaugeFunc] but registers a counter. The value that
-// f returns must never decrease.
+// CounterFunc registers a counter whose value is obtained by calling f each
+// time the stats are read. The value must never decrease. In other respects it
+// behaves like [Stats.GaugeFunc].
 func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) {
 	s.registerFunc(f, true, template, values)
 }

@@ -26,9 +26,11 @@ type bucketExemplars []atomic.Pointer[exemplar]
 // gets one.
 const maxExemplars = 10_000
 
-// recordExemplar stores r as the exemplar of the bucket for d in c. It does so
-// only if r's span is exported, so that every exemplar refers to a trace that
-// exists. For other requests it costs one comparison.
+// recordExemplar links the latency histogram c to the trace of request r. The
+// link is stored as the exemplar of the bucket that contains the duration d. It
+// is stored only if the request's span is exported, so that every exemplar
+// refers to a trace that exists. For other requests the call costs one
+// comparison.
 func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duration) {
 	if !r.Sampled || r.TraceID == "" {
 		return
@@ -53,8 +55,8 @@ func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duratio
 	slot.Store(&exemplar{trace, v, r.Start.Add(d).UnixMilli()})
 }
 
-// releaseExemplars removes the exemplars of a cell that is being deleted, so
-// that they no longer count toward maxExemplars.
+// releaseExemplars discards the exemplars of the histogram c, which is being
+// deleted, so that they no longer count toward maxExemplars.
 func (m *Mesh) releaseExemplars(c *metricCell) {
 	list := c.exemplars.Load()
 	if list == nil {

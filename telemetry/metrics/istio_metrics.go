@@ -55,8 +55,9 @@ var defaultBucketBounds = []float64{
 	0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000,
 }
 
-// numShards exceeds the number of CPU cores, so that requests rarely contend
-// for a shard's lock.
+// numShards is the number of separately locked parts of the time series cache.
+// It exceeds the number of CPU cores, so that requests rarely contend for a
+// lock.
 const numShards = 64
 
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
@@ -88,7 +89,8 @@ type seriesCacheShard struct {
 	_       [24]byte // keeps shards on separate cache lines
 }
 
-// A seriesCacheEntry maps one seriesKey to its series within a shard.
+// A seriesCacheEntry is an entry of the cache that maps a request's attributes
+// (a seriesKey) to the time series that counts such requests.
 type seriesCacheEntry struct {
 	key seriesKey
 	*series
@@ -150,8 +152,9 @@ func bucketBoundsFor(metric string, buckets map[string][]float64) []float64 {
 	return defaultBucketBounds
 }
 
-// A Chain records metrics in a [Mesh] for the filter chains that share one
-// istio.stats configuration.
+// A Chain records Istio's standard metrics for the requests and connections of
+// the filter chains that use one istio.stats configuration. It stores the
+// values in a [Mesh].
 type Chain struct {
 	mesh     *Mesh
 	config   *statsConfig
@@ -203,8 +206,9 @@ func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, respons
 	s.cells[1].sum.Add(responses)
 }
 
-// Values holds the results of a chain's CEL expressions for one record, in an
-// opaque encoding. See [Chain.Values].
+// Values holds the results of the CEL expressions in an istio.stats
+// configuration for one request or connection, in an opaque encoding. See
+// [Chain.Values].
 type Values string
 
 // Dynamic reports whether the chain's configuration contains CEL expressions.
@@ -212,7 +216,8 @@ type Values string
 // destination.
 func (c *Chain) Dynamic() bool { return len(c.config.expressions) > 0 }
 
-// Values evaluates the CEL expressions of the chain's configuration for r.
+// Values evaluates the CEL expressions in the istio.stats configuration, such
+// as those for custom labels, for the request or connection r.
 func (c *Chain) Values(r *telemetry.Record) Values {
 	if !c.Dynamic() {
 		return ""
@@ -265,10 +270,10 @@ func (t *Connection) Close(r *telemetry.Record) {
 	t.chain.observeCustomMetrics(r)
 }
 
-// findSeries returns the series in which r is counted, and creates it if
-// necessary. In steady state it compares one key or acquires one read lock. It
-// does not allocate, although the evaluation of expressions, if there are any,
-// does.
+// findSeries returns the time series in which the request or connection r is
+// counted, and creates it if necessary. For a cached series, it compares one
+// key or acquires one read lock. It does not allocate unless the configuration
+// has CEL expressions.
 func (c *Chain) findSeries(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
@@ -315,10 +320,11 @@ func (k *seriesKey) shardIndex() uint64 {
 	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing; keep the top six bits
 }
 
-// findOrCreateSeries returns the series for a key that is not cached, and
-// caches it. If the key has new peer or service pointers but yields the labels
-// of an existing series, that series is returned. Otherwise it creates a
-// series, or returns the overflow series if the limit is reached.
+// findOrCreateSeries returns the time series for a cache key k that missed the
+// cache, and caches the result. A new key can have the same labels as an
+// existing series, for example after a peer object was replaced; that series is
+// then reused. Otherwise a series is created. At the MaxSeries limit, the
+// shared overflow series is returned instead.
 //
 // When there are more distinct keys than the cache can hold, many requests
 // reach this function, so finding an existing series needs only the read lock
@@ -366,10 +372,11 @@ func (k *seriesKey) idleSeconds(m *Mesh) int64 {
 	return int64(cmp.Or(k.config.idleTimeout, m.opts.Idle) / time.Second)
 }
 
-// existingSeriesLocked returns the series for id, or the overflow series if the
-// limit is reached, provided that nothing needs to be modified. It returns nil
-// if the caller must acquire the write lock to create a series, change its idle
-// timeout or run a sweep. The caller must hold m.mu for reading.
+// existingSeriesLocked looks up the time series with the labels id without
+// modifying anything. At the MaxSeries limit, it may return the shared overflow
+// series instead. It returns nil if the caller must acquire the write lock to
+// create a series, change its idle timeout or remove idle series. The caller
+// must hold m.mu for reading.
 func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
 	since := m.opts.Now().Sub(m.lastSweep)
 	s := m.seriesByLabels[id]
@@ -384,12 +391,12 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
 	return s
 }
 
-// cacheSeries records that k maps to s. The caller must hold m.mu, so that a
-// sweep cannot run concurrently.
+// cacheSeries adds a cache entry that maps the key k to the time series s. The
+// caller must hold m.mu, so that idle series cannot be removed concurrently.
 //
-// Peers can be replaced faster than keys expire, so a full shard evicts an
-// arbitrary key. The evicted key's series is kept and can still be found by its
-// labels.
+// Peers can be replaced faster than keys expire, so a full cache shard evicts
+// an arbitrary key. The evicted key's series is kept and can still be found by
+// its labels.
 func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	s.markUsed(max(now, m.opts.Now().Unix()))
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
@@ -408,8 +415,9 @@ func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	sd.entries[k] = e
 }
 
-// computeSeriesID renders the labels of r for each metric of k's series kind,
-// with the rules of k's configuration applied.
+// computeSeriesID returns the exported labels that identify the time series for
+// the request or connection r. It renders the labels of each metric that k.kind
+// includes, with the overrides of k.config applied.
 func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	labels := peerLabels(r, k.config.hostFallback)
 	switch k.kind {
@@ -486,17 +494,18 @@ func (m *Mesh) forEachShard(f func(*seriesCacheShard)) {
 	}
 }
 
-// cachedKeysPerSeries is the average number of cached keys allowed per series.
-// With the default MaxSeries this permits 100,000 keys, which use 30 MB.
+// cachedKeysPerSeries limits the size of the time series cache to this many
+// keys per allowed series. With the default MaxSeries this permits 100,000
+// keys, which use 30 MB.
 const cachedKeysPerSeries = 10
 
-// sweepIntervalWhenFull is the minimum interval between the sweeps that try to
-// free capacity while the series limit is reached.
+// sweepIntervalWhenFull is the minimum interval between scans for idle time
+// series while the MaxSeries limit is reached.
 const sweepIntervalWhenFull = sweepInterval / 6
 
-// sweepInterval is the minimum interval between the sweeps that scrapes trigger
-// to remove idle series. It is short enough to enforce the idle timeout to
-// within a tenth.
+// sweepInterval is the minimum interval between the scans for idle time series
+// that Prometheus scrapes trigger. It is short enough to enforce the idle
+// timeout to within a tenth.
 const sweepInterval = time.Minute
 
 // shortIdleTimeout is how long an unused series is kept while there are many
@@ -505,8 +514,8 @@ const sweepInterval = time.Minute
 // samples.
 const shortIdleTimeout = 10 * time.Minute
 
-// noIdleLimit is the maxIdle value for a sweep that applies only the configured
-// idle timeouts.
+// noIdleLimit is passed to sweepLocked as maxIdle to remove only the time
+// series that have exceeded their configured idle timeout.
 const noIdleLimit time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {

@@ -386,9 +386,9 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	}
 }
 
-// TestStaleLastHitIsIgnored simulates a request that stores an entry in its
-// shard's lastHit long after the series was swept. The next request must be
-// counted in a series that is exported.
+// TestStaleLastHitIsIgnored simulates a delayed request that puts an already
+// removed time series back into the cache's lastHit field. The next request
+// must be counted in a series that is exported.
 func TestStaleLastHitIsIgnored(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, waypointStatsConfig)
@@ -412,7 +412,7 @@ func TestStaleLastHitIsIgnored(t *testing.T) {
 }
 
 // TestConcurrentSweepLosesNoCounts verifies that no count is lost when
-// requests, scrapes and sweeps run concurrently.
+// requests, scrapes and the removal of idle time series run concurrently.
 func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	m := NewMesh(MeshOptions{})
 	c := mustNewChain(t, m, waypointStatsConfig)

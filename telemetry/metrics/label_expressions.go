@@ -7,20 +7,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// An expression is a CEL expression from the stats configuration. It computes
-// either a label value or the condition of a rule.
+// A statsExpression is a CEL expression from the stats configuration. It
+// computes either a label value or the condition of a rule.
 type statsExpression struct {
 	source      string
 	isCondition bool
 	program     *cel.Program
 }
 
-// An expressionList holds the CEL expressions of one stats configuration. Each
-// is evaluated once per record, and the results become part of the series key.
+// An expressionList holds the CEL expressions of one istio.stats configuration.
+// Each is evaluated once per request or connection, and the results help select
+// the time series to update.
 type expressionList []statsExpression
 
-// conditionTrue is the value that evaluate produces for a condition that is
-// true.
+// conditionTrue is the string that [expressionList.evaluate] produces for a
+// match condition that is true.
 const conditionTrue = "true"
 
 // maxLabelValueBytes limits the length of an expression's value, so that a
@@ -28,9 +29,10 @@ const conditionTrue = "true"
 // limit. Names, hosts and paths that make useful labels are shorter.
 const maxLabelValueBytes = 256
 
-// add compiles source and appends it to the list, unless the list already
-// contains it, and returns its index. For a newly added expression, unavailable
-// lists the attributes in it that are never set.
+// add compiles the CEL expression source and appends it to the list, unless the
+// list already contains it. It returns the expression's index. For a newly
+// added expression, it also returns the attributes in it that the proxy never
+// provides.
 func (e *expressionList) add(source string, condition bool, env *cel.Env) (index int, unavailable []string, err error) {
 	for i, known := range *e {
 		if known.source == source && known.isCondition == condition {

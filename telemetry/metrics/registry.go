@@ -143,10 +143,10 @@ var gzipWriterPool = sync.Pool{New: func() any {
 	return z
 }}
 
-// serveScrape responds to a scrape with the metrics that write produces. It
-// uses OpenMetrics with exemplars if the scraper prefers that format, and the
-// Prometheus text format otherwise. The response is compressed if the scraper
-// accepts gzip.
+// serveScrape responds to a Prometheus scrape with the output of writeMetrics.
+// It uses OpenMetrics with exemplars if the scraper prefers that format, and
+// the Prometheus text format otherwise. The response is compressed if the
+// scraper accepts gzip.
 func serveScrape(w http.ResponseWriter, req *http.Request, writeMetrics func(w io.Writer, exemplars bool)) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	body := func(w io.Writer) { writeMetrics(w, false) }

@@ -13,8 +13,8 @@ import (
 )
 
 // Routes counts requests by route, but only while a client such as "waypoint
-// top" is polling the admin port. These counters are not regular metrics so
-// that, the rest of the time, a request costs only one atomic load.
+// top" is polling the admin port. At other times, a request costs only one
+// atomic load, which is why these counters are not regular metrics.
 //
 // The zero value starts counting at the first call to [Routes.Snapshot] and
 // stops 30 seconds after the last one. All methods are safe for concurrent use.
@@ -79,7 +79,8 @@ const (
 	numDurationBuckets = 40 * bucketsPerOctave // covers durations of up to two weeks
 )
 
-// On reports whether requests are currently being counted.
+// On reports whether per-route request counting is active, which it is for 30
+// seconds after each call to [Routes.Snapshot].
 func (t *Routes) On() bool { return t != nil && t.enabled.Load() }
 
 // Observe counts one completed request or TCP session. Call it only if

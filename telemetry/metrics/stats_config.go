@@ -52,9 +52,9 @@ func isHistogram(metric int) bool {
 // third of the usual scrape interval.
 const defaultReportingInterval = 5 * time.Second
 
-// A statsConfig is the compiled form of the PluginConfig settings that affect
-// metrics. Equal configurations share one statsConfig, because its address is
-// part of the series key.
+// A statsConfig is the compiled configuration of an istio.stats filter. Equal
+// configurations share one statsConfig, because its pointer is part of the key
+// under which time series are cached.
 type statsConfig struct {
 	id string // canonical form, to find equal configs
 	// overrideRules[i] holds the overrides for standard metric i, in
@@ -250,16 +250,17 @@ func parseCELStringLiteral(expr string) (string, bool) {
 	return body, true
 }
 
-// applies reports whether the rule's condition holds for a request or
-// connection. The argument values holds the results of the configuration's CEL
-// expressions for it.
+// conditionMatches reports whether the rule's match condition is true for a
+// request or connection. The argument values holds the results of the stats
+// configuration's CEL expressions for that request or connection.
 func (r *overrideRule) conditionMatches(values []string) bool {
 	return r.conditionIndex == noCondition ||
 		r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
 }
 
-// isMetricDropped reports whether any of the rules drops the metric for a
-// record with the given expression values.
+// isMetricDropped reports whether one of a metric's override rules drops the
+// metric for a request or connection. The argument values holds the results of
+// the stats configuration's CEL expressions for it.
 func isMetricDropped(rules []overrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r overrideRule) bool { return r.drop && r.conditionMatches(values) })
 }

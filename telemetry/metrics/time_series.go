@@ -6,7 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A seriesKind identifies the group of standard metrics that a series contains.
+// A seriesKind identifies a group of Istio's standard metrics that are recorded
+// together: HTTP requests, gRPC messages or TCP connections.
 type seriesKind uint8
 
 const (
@@ -59,8 +60,9 @@ type seriesID struct {
 // configuration drops. renderLabels never produces this string.
 const droppedLabels = "dropped"
 
-// A series holds one cell per metric for the requests or connections that have
-// the same labels. It is removed after it has been idle for its timeout.
+// A series holds the values of a group of metrics, such as the HTTP request
+// metrics, for all requests or connections that have the same labels. It is
+// removed after it has been unused for its idle timeout.
 type series struct {
 	cells      [4]*metricCell
 	isOverflow bool        // counts requests beyond MaxSeries
@@ -78,10 +80,11 @@ type cellID struct {
 	labels string // as returned by renderLabels
 }
 
-// A metricCell holds the value of one metric for one set of labels. Several
-// series share a cell if they differ only in labels that this metric does not
-// have, for example after a configuration change. The cell lives as long as any
-// of those series, so its value never decreases.
+// A metricCell holds the value of one metric for one set of labels, which is
+// one time series as Prometheus sees it. Several [series] values share a
+// metricCell if they differ only in labels that this metric does not have, for
+// example after a configuration change. The metricCell is kept as long as any
+// of them, so its value never decreases.
 type metricCell struct {
 	histogram        // a counter uses only the sum
 	id        cellID // not exported if labels is droppedLabels

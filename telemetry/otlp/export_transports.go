@@ -46,8 +46,9 @@ type Collector struct {
 	getTransport func() (Transport, error)
 }
 
-// New returns a Collector that uses h if it is non-nil, and g otherwise. An
-// error names the invalid field.
+// New returns a Collector that exports to the HTTP service h if h is non-nil,
+// and to the gRPC service g otherwise. If the service configuration is invalid,
+// the error names the invalid field.
 func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*Collector, error) {
 	if h != nil {
 		client, err := httpservice.New(h, o)
@@ -81,9 +82,9 @@ func (c *Collector) export(ctx context.Context, method string, request, response
 	return transport.export(ctx, method, request, response)
 }
 
-// Logs makes one attempt to export the log records in request through
-// transport. The package documentation explains how the returned error
-// distinguishes retryable failures from rejected records.
+// Logs makes one attempt to send the log records in request to an OTLP
+// collector, using the given transport. The package documentation explains how
+// the returned error distinguishes retryable failures from rejected records.
 func Logs(ctx context.Context, transport Transport, request *logspb.ExportLogsServiceRequest) error {
 	response := &logspb.ExportLogsServiceResponse{}
 	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
@@ -93,9 +94,9 @@ func Logs(ctx context.Context, transport Transport, request *logspb.ExportLogsSe
 		response.GetPartialSuccess().GetErrorMessage())
 }
 
-// Traces makes one attempt to export the spans in request through transport.
-// The package documentation explains how the returned error distinguishes
-// retryable failures from rejected spans.
+// Traces makes one attempt to send the spans in request to an OTLP collector,
+// using the given transport. The package documentation explains how the
+// returned error distinguishes retryable failures from rejected spans.
 func Traces(ctx context.Context, transport Transport, request *tracepb.ExportTraceServiceRequest) error {
 	response := &tracepb.ExportTraceServiceResponse{}
 	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {

@@ -25,7 +25,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// A fakeCollector responds to every export as its fields specify.
+// A fakeCollector is an OTLP collector for tests. Its fields set the error,
+// status or body that it returns for every export request.
 type fakeCollector struct {
 	logspb.UnimplementedLogsServiceServer
 	tracepb.UnimplementedTraceServiceServer

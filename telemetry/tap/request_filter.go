@@ -8,8 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A Filter selects the requests that a watcher receives. A request must match
-// all fields, and an empty field matches every request.
+// A Filter selects the requests that a subscriber to the live request feed (a
+// [Watcher]) receives. A request must match all fields, and an empty field
+// matches every request.
 type Filter struct {
 	// Service is a substring of the host name of the called Service or of its
 	// backend. Client is a substring of the client's identity or address.

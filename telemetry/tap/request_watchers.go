@@ -38,9 +38,10 @@ const (
 // open.
 var ErrTooMany = errors.New("too many tap sessions are open: close an admin UI tab or stop a waypoint tap command")
 
-// A Tap distributes completed requests to watchers. The zero value is ready to
-// use, and all methods are safe for concurrent use. [Tap.On] and [Tap.Observe]
-// may be called on a nil *Tap.
+// A Tap is a live feed of completed requests. It sends a summary of each
+// request to its subscribers, which are called watchers. The zero value is
+// ready to use, and all methods are safe for concurrent use. [Tap.On] and
+// [Tap.Observe] may be called on a nil *Tap.
 type Tap struct {
 	watchers atomic.Pointer[[]*Watcher]
 	mu       sync.Mutex // serializes updates of watchers

@@ -95,7 +95,9 @@ func randomNonZeroID() uint64 {
 	return randomNonZero(g)
 }
 
-// parseRootIDs sets the numeric trace and span IDs of c from c.rootTraceparent.
+// parseRootIDs sets the numeric trace ID and span ID of a root span. It parses
+// them from c.rootTraceparent, the traceparent header value that was generated
+// for the span.
 func (c *spanContext) parseRootIDs() {
 	c.traceIDHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowOffset])
 	c.traceIDLow, _ = parseHex64(c.rootTraceparent[traceIDLowOffset : spanIDOffset-1])

@@ -110,9 +110,9 @@ func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 // protobuf rejects strings that contain them.
 func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
-// toOTLPValue converts a tag's value to the type that the configuration
-// specifies, using Envoy's parsing rules. A value that cannot be parsed as that
-// type remains a string.
+// toOTLPValue converts the string value of the span tag t to an OTLP attribute
+// value of the tag's configured type. It uses Envoy's parsing rules. A value
+// that cannot be parsed as that type remains a string.
 func toOTLPValue(t spanTag) *commonpb.AnyValue {
 	switch t.valueType {
 	case tracingv3.CustomTag_INT:

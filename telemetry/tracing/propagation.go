@@ -17,9 +17,9 @@ type Carrier interface {
 	Del(h Header)
 }
 
-// A Header identifies a header that carries trace context. About six are
-// written to each request, so they are numbered, which lets a [Carrier] map
-// them to its own header indexes without looking up their names.
+// A Header is the numeric ID of an HTTP header that carries trace context, such
+// as traceparent. About six such headers are written to each request. The
+// number lets a [Carrier] find the header without looking up its name.
 type Header uint8
 
 // The headers of B3 propagation and W3C Trace Context.
@@ -195,10 +195,13 @@ func extractB3(h telemetry.Headers) (in incomingTraceContext) {
 	return in
 }
 
-// injectB3 writes s to c in the B3 form that the caller used, or as x-b3-*
-// headers if the caller used neither. Unlike Envoy, it removes the headers of
-// the other form. They name the caller's span, so a backend that prefers that
-// form would not see the proxy's span.
+// injectB3 writes the span context s to the request headers c as B3 headers. It
+// uses the single b3 header if the incoming request did, and the x-b3-* headers
+// otherwise.
+//
+// Unlike Envoy, it removes the headers of the other form. They name the
+// caller's span, so a backend that prefers that form would not see the proxy's
+// span.
 func injectB3(c Carrier, s *spanContext) {
 	sampled := "0"
 	if s.sampled {

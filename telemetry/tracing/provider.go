@@ -89,8 +89,9 @@ func (p *Provider) Counts() Counts {
 	return Counts{p.spanCounts.Sent.Load(), p.spanCounts.Dropped.Load(), p.spanCounts.Failed.Load()}
 }
 
-// A spanExporter sends batches of spans to one collector. Its fields correspond
-// to Send, Close and Timeout in [delivery.QueueOptions].
+// A spanExporter sends batches of spans to one collector. It holds the send
+// function, the close function and the timeout that the span queue uses (see
+// [delivery.QueueOptions]).
 type spanExporter struct {
 	send    func(ctx context.Context, batch []finishedSpan) error
 	close   func()
@@ -119,8 +120,8 @@ func newSpanQueue(
 
 const spanBatchSize = 100 // spans per batch, about 100 KiB
 
-// A sharedExporter is the queue of an exporter, shared by all tracers with the
-// same provider configuration.
+// A sharedExporter is a reference-counted queue of spans for one collector. All
+// tracers with the same tracing provider configuration share it.
 type sharedExporter struct {
 	*delivery.Queue[finishedSpan]
 	configKey       string

@@ -32,8 +32,10 @@ var verboseEvents = [...]struct {
 	{"last_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamLastTx }},
 }
 
-// buildSpanEvents returns one event for each known phase of the request r. If
-// verbose is true, it also includes the known verboseEvents.
+// buildSpanEvents returns the timing events for the span of the request r: one
+// for each measured phase, such as policy evaluation or waiting for a pooled
+// connection. If verbose is true, it also adds the events in verboseEvents
+// whose times were recorded.
 func buildSpanEvents(r *telemetry.Record, verbose bool) (all []spanEvent) {
 	for h := range r.Hops {
 		all = append(all, spanEvent{h.Name, r.Start.Add(h.To.Offset()), h.Took()})

@@ -117,7 +117,8 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 }
 
 // updateErrorStatus reports whether an OpenTelemetry span has the error status
-// after t is set, given its previous status wasFailed.
+// once the tag t has been added to it. The argument wasFailed is true if the
+// span had the error status before.
 //
 // Envoy derives the status from the HTTP and gRPC status code tags, even custom
 // ones, and not from the "error" tag. That tag is also set if the client

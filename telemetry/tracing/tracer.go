@@ -169,10 +169,11 @@ func toBasisPoints(p *typev3.Percent) uint64 {
 	return uint64(min(max(p.GetValue(), 0), 100) * 100)
 }
 
-// Decide makes the sampling decision for a request. It returns the request ID,
-// with the decision encoded in it if the tracer is configured to do so, and the
-// decision. Call it once per request, before the filters run, with the
-// request's existing or newly generated ID. h may be nil.
+// Decide decides whether to trace the request with the headers h and the
+// request ID id. It returns the request ID and the decision. The returned ID
+// has the decision encoded in it if the tracer is configured to do so. Call
+// Decide once per request, before the filters run, with the request's existing
+// or newly generated ID. h may be nil.
 func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	if t == nil {
 		return id, NotTraced
@@ -405,9 +406,10 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 // blocks are retained, which costs about 12 MiB at most for all queued spans.
 const largeHeaderBytes = 4 << 10
 
-// cloneStrings copies the strings in f that may point into a header block. All
-// headers of a message are substrings of one string, which f would otherwise
-// keep in memory.
+// cloneStrings replaces the strings in f that may point into HTTP headers with
+// copies, so that the headers can be garbage collected. All headers of a
+// message are substrings of one large string, which the queued span would
+// otherwise keep in memory.
 func (f *finishedSpan) cloneStrings() {
 	f.name = strings.Clone(f.name)
 	f.ctx.traceState = strings.Clone(f.ctx.traceState)

@@ -54,9 +54,10 @@ type configDumpError struct {
 	message string
 }
 
-// applyFieldMask parses the argument text as a field mask. It returns the
-// config dump sections that have every path of the mask, trimmed to those
-// paths.
+// applyFieldMask implements the mask query parameter of /config_dump. The
+// argument text is a comma-separated list of field paths. applyFieldMask
+// returns the sections that have all of these fields, with their other fields
+// removed.
 func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message, *configDumpError) {
 	m := parseFieldMask(text)
 	var kept []proto.Message
@@ -75,9 +76,10 @@ func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message,
 	return kept, nil
 }
 
-// selectRepeatedElements returns the elements of the named repeated field from
-// the first section that has it. If mask is not empty, each element is trimmed
-// to it.
+// selectRepeatedElements implements the resource query parameter of
+// /config_dump. It finds the first config dump section that has a repeated
+// field with the given name, and returns that field's elements. If mask is not
+// empty, each element keeps only the fields that mask lists.
 func selectRepeatedElements(sections []configDumpSection, field, mask string) ([]proto.Message, *configDumpError) {
 	has := func(sec configDumpSection) bool {
 		return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil

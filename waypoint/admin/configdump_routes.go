@@ -40,7 +40,8 @@ func (s *Server) buildRoutesDump(names resourceNameFilter) proto.Message {
 }
 
 // inlineRoutes returns the route configurations that are inline in the listener
-// l, in filter chain order. It omits those whose names the filter rejects.
+// l, in filter chain order. It includes a route configuration only if the
+// function names returns true for its name.
 func inlineRoutes(l *listenerv3.Listener, names resourceNameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {

@@ -92,9 +92,10 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 // fields, by field number.
 type encodedRepeatedFields map[protowire.Number][][]byte
 
-// writeLargeAny writes the Any a as JSON, and decodes only one list element of
-// its message at a time. The argument rest must be an empty message of the type
-// that the Any contains, and receives the message's other fields.
+// writeLargeAny writes a large google.protobuf.Any as JSON. To limit memory
+// use, it decodes the elements of repeated fields one at a time. emptyMsg must
+// be an empty message of the type that the Any contains; the remaining fields
+// are decoded into it.
 func (d *configDumpWriter) writeLargeAny(a *anypb.Any, emptyMsg protoreflect.Message, prefix string) {
 	lists := encodedRepeatedFields{}
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
@@ -114,9 +115,10 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 	return into
 }
 
-// writeObject writes the fields of m, and the repeated fields that were
-// extracted into lists, in declaration order. If typeURL is not empty, it
-// writes the object as an Any.
+// writeObject writes the message m as a JSON object, with its fields in
+// declaration order. The argument lists supplies the still encoded elements of
+// repeated fields that were split off from m. If typeURL is not empty, the
+// object is written as a google.protobuf.Any of that type.
 func (d *configDumpWriter) writeObject(
 	typeURL string, m protoreflect.Message, lists encodedRepeatedFields, prefix string,
 ) {

@@ -30,11 +30,11 @@ type Proxy interface {
 	Clusters() *cluster.Manager
 	Registry() *metrics.Registry
 
-	// CompiledConfig returns the active configuration. Report returns the
-	// unsupported-configuration report.
+	// CompiledConfig returns the active configuration. SupportReport returns
+	// the report of unsupported configuration.
 	CompiledConfig() *compiled.Config
 	SupportReport() *config.Report
-	// Problems returns the current problems of the proxy itself. Failures
+	// Problems returns the current problems of the proxy itself. FailureLog
 	// returns the log of failed requests and their causes. Tap returns the live
 	// stream of completed requests.
 	Problems() *problems.List

@@ -6,10 +6,10 @@ import (
 	"text/tabwriter"
 )
 
-// serveMetricSeries serves /series, as text or with ?format=json as JSON. It
-// reports the number of label sets in Istio's metrics, how many exceeded the
-// limit, and the labels with many values. Envoy has neither this endpoint nor a
-// limit.
+// serveMetricSeries serves /series, which reports the cardinality of Istio's
+// metrics, as text or with ?format=json as JSON. The response has the number of
+// distinct label sets, how many exceeded the cardinality limit, and the labels
+// that have many values. Envoy has neither this endpoint nor such a limit.
 func (s *Server) serveMetricSeries(w http.ResponseWriter, r *http.Request) {
 	c := s.sources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {

@@ -19,11 +19,14 @@ func (s *Server) prometheusHandler() http.Handler {
 	})
 }
 
-// withSeriesFilter wraps a metrics handler to support the filter parameter, a
-// regular expression that must match somewhere in a series' "name{labels}".
+// withSeriesFilter wraps the Prometheus metrics handler next to support the
+// "filter" query parameter. The parameter is a regular expression, and a time
+// series is returned only if it matches somewhere in the series'
+// "name{labels}".
+//
 // Envoy matches its dotted stat names instead, which Istio's metrics do not
-// have in gowaypoint. Envoy's other parameters have no effect, because every
-// series has been used and there are no text readouts.
+// have in gowaypoint. Envoy's other query parameters have no effect, because
+// every series has been used and there are no text readouts.
 func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch keep, ok := parseFilterParam(w, r); {
@@ -85,8 +88,10 @@ func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// filterLine writes, buffers or drops one complete line, which includes its
-// newline.
+// filterLine handles one complete line of Prometheus text output, including its
+// newline. It writes a series that matches the filter and drops a series that
+// does not. It buffers a comment line until a series of the same metric family
+// matches.
 func (f *seriesFilterWriter) filterLine(line []byte) (err error) {
 	if line[0] == '#' {
 		if f.lastWasSeries {

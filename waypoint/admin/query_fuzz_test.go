@@ -20,8 +20,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// FuzzQueries verifies that no path or query makes an admin endpoint fail, and
-// that a mask removes every field that it does not select.
+// FuzzQueries verifies that no URL path or query string makes an admin endpoint
+// fail. It also verifies that the mask parameter of /config_dump removes every
+// field that it does not select.
 func FuzzQueries(f *testing.F) {
 	for _, s := range []string{
 		"/config_dump?resource=dynamic_active_clusters&mask=cluster.name,version_info",

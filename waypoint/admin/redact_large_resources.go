@@ -20,7 +20,10 @@ func hasMultipleFields(raw []byte) bool {
 	return n > 0 && n < len(raw)
 }
 
-// redactLarge is like [redactAny], but decodes only one field at a time.
+// redactLargeAny returns the given Any with its secrets replaced by
+// placeholders. Unlike [redactAny], it decodes only one field at a time, to
+// limit memory use. If sensitive is true, the whole message is treated as
+// secret.
 func redactLargeAny(a *anypb.Any, sensitive bool) *anypb.Any {
 	var clean []byte
 	from, at := 0, 0 // bytes from..at are unchanged and not yet copied

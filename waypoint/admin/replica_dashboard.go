@@ -17,30 +17,33 @@ type ReplicaSource interface {
 	Name() string
 	// Top returns the merged /top response.
 	Top(ctx context.Context) *TopSnapshot
-	// Get returns each pod's response to a GET request, by pod name.
+	// GetFromAll sends a GET request for path to every pod and returns the
+	// responses by pod name.
 	GetFromAll(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
 	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
 }
 
-// ReplicaCoverage describes which of a waypoint's replicas a merged result
-// includes.
+// ReplicaCoverage describes how many of a waypoint's pods contributed to an
+// admin response that combines data from all pods, and which pods are missing.
 type ReplicaCoverage struct {
 	CoveredCount int              `json:"covered"`
 	TotalCount   int              `json:"total"`
 	Missing      []MissingReplica `json:"missing,omitempty"`
-	// Error is set if the list of pods, and so Total, may be out of date.
+	// Error is set if the list of pods, and so TotalCount, may be out of date.
 	Error string `json:"error,omitempty"`
 }
 
-// MissingReplica is a pod that a merged result does not include.
+// MissingReplica names a waypoint pod whose data is missing from a combined
+// admin response, and gives the reason.
 type MissingReplica struct {
 	Pod    string `json:"pod"`
 	Reason string `json:"reason"`
 }
 
-// String returns a summary, followed by one line for each missing replica.
+// String returns a summary of how many replicas are included, followed by one
+// line for each missing replica.
 func (c *ReplicaCoverage) String() string {
 	lines := []string{fmt.Sprintf("%d of %d replicas", c.CoveredCount, c.TotalCount)}
 	for _, m := range c.Missing {

@@ -42,7 +42,8 @@ func appendMissing[T any](list, additions []T) []T {
 	return list
 }
 
-// serveSupportReport serves /census with the union of all replicas' reports.
+// serveSupportReport serves /census, the report of unsupported configuration.
+// The response combines the reports of all replicas.
 func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	all, ok := fetchReplicaJSON[supportReport](d, w, r, "/census?format=json")
 	if !ok {
@@ -125,8 +126,9 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 	}
 }
 
-// serveMetrics serves the metric samples of all replicas. It labels them
-// instead of adding them, because the sum of most gauges has no meaning.
+// serveMetrics serves the metric samples of all replicas. It labels each sample
+// with its replica instead of summing the samples, because the sum of most
+// gauges has no meaning.
 func (d dashboard) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	path := "/stats/prometheus"
 	if filter := r.URL.Query().Get("filter"); filter != "" {

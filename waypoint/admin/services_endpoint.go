@@ -12,13 +12,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A serviceStatus is one element of the /services response. Its JSON names are
-// part of the public interface.
+// A serviceStatus describes the endpoints, policies and routes of one
+// Kubernetes Service in the JSON response of the /services admin endpoint. Its
+// JSON names are part of the public interface.
 type serviceStatus struct {
 	Host string `json:"host"`
-	// EndpointCount is the number of the Service's endpoints, and Healthy is
-	// the number that receive requests. An endpoint is counted once for each
-	// port that it serves.
+	// EndpointCount is the number of the Service's endpoints, and
+	// HealthyEndpointCount is the number that receive requests. An endpoint is
+	// counted once for each port that it serves.
 	EndpointCount        int `json:"endpoints"`
 	HealthyEndpointCount int `json:"healthy"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.

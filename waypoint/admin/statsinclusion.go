@@ -45,9 +45,9 @@ func (list statsMatcher) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p statsPattern) bool { return p.matches(name) })
 }
 
-// reportUnmatchedPatterns returns a report for each pattern that matches no
-// statistic. It considers the statistics in stats and the optional ones in
-// candidates.
+// reportUnmatchedPatterns returns a report for each stats inclusion pattern
+// that matches no statistic. It tries each pattern against the registered
+// statistics in stats and the optional statistics in candidates.
 func (list statsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {

@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// serveSupportReport serves /census, as text or with ?format=json as JSON. It
-// lists the unsupported fields of the configuration, the parts that fail closed
-// or use their last good version, notes, and the startup settings that have no
-// effect.
+// serveSupportReport serves /census, the report of unsupported configuration,
+// as text or with ?format=json as JSON. The report lists unsupported xDS
+// fields, resources that fail closed or still use their last valid version,
+// informational notes, and startup settings that have no effect.
 func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	c := s.buildSupportReport()
 	if r.URL.Query().Get("format") == "json" {
@@ -26,8 +26,9 @@ func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	c.writeText(w)
 }
 
-// A supportReport is the response of /census. Its JSON names are part of the
-// public interface.
+// A supportReport lists the configuration that the proxy does not support. It
+// is the response of the /census admin endpoint, and its JSON names are part of
+// the public interface.
 type supportReport struct {
 	Counts map[string]int            `json:"counts"` // number of fields set, by class
 	Fields []config.UnsupportedField `json:"fields"`

@@ -14,9 +14,10 @@ import (
 // so that a disconnected client is noticed.
 const tapHeartbeatInterval = 5 * time.Second
 
-// A TapLine is one line of the /tap stream. Request is nil for a heartbeat.
-// Missed is the number of requests dropped since the previous line because
-// there were too many.
+// A TapLine is one JSON line of the /tap admin endpoint, which streams
+// completed requests. Request is nil for a heartbeat. MissedRequests is the
+// number of requests that were dropped since the previous line because there
+// were too many.
 type TapLine struct {
 	*tap.Request
 	MissedRequests uint64 `json:"missed,omitempty"`

@@ -16,8 +16,9 @@ import (
 type TopSnapshot struct {
 	// Node is the xDS node ID, which contains the pod's name and namespace.
 	Node string `json:"node"`
-	// TakenAt is the time of the snapshot. Since is when route counting began.
-	// Policies and failures are counted from startup.
+	// TakenAt is the time of the snapshot. CountingSince is when the counting
+	// of requests per route began. Policies and failures are counted from
+	// startup.
 	TakenAt       time.Time             `json:"at"`
 	CountingSince time.Time             `json:"since"`
 	Routes        []metrics.RouteCounts `json:"routes"`
@@ -52,8 +53,8 @@ type ControlPlaneStatus struct {
 	Error string `json:"error,omitempty"`
 }
 
-// A PolicyDecisionCount is the number of times that a policy produced a given
-// result. See metrics.Decisions.
+// A PolicyDecisionCount is the number of times that an authorization policy
+// produced a given result. See metrics.Decisions.
 type PolicyDecisionCount struct {
 	Policy      string `json:"policy"`
 	Action      string `json:"action"`
@@ -62,8 +63,9 @@ type PolicyDecisionCount struct {
 	Decisions   uint64 `json:"decisions"`
 }
 
-// serveTop serves /top. Each request keeps route counting enabled for another
-// 30 seconds.
+// serveTop serves /top, which returns the traffic totals that "waypoint top"
+// displays. The proxy counts requests per route only on demand, and each call
+// keeps that counting enabled for another 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	t := TopSnapshot{
 		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{},

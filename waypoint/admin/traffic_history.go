@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/history"
 )
 
-// maxHistoryHosts limits the size of a /history response. The admin UI shows 50
+// maxHistoryHosts is the maximum number of Service host names in one request to
+// /history, which limits the size of the response. The admin UI shows 50
 // Services at a time.
 const maxHistoryHosts = 100
 

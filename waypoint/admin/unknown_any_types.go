@@ -32,9 +32,10 @@ type fallbackTypeResolver struct {
 	decodePrefixes []string
 }
 
-// decodePrefixFallbacks lists the decodePrefixes to try in order: all types,
-// then resources without their extensions, then only the admin API's own
-// messages.
+// decodePrefixFallbacks lists the sets of protobuf type name prefixes that JSON
+// encoding tries, in order, when a nested Any fails to decode. The first set
+// allows all types, the second allows xDS resources without their extensions,
+// and the last allows only the admin API's own messages.
 var decodePrefixFallbacks = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -82,8 +83,9 @@ func (t undecodedMessageType) New() protoreflect.Message {
 	return undecodedMessage{t.MessageType.New()}
 }
 
-// An undecodedMessage is a placeholder message. Unmarshaling any bytes into it
-// records their size and SHA-256 digest.
+// An undecodedMessage replaces a protobuf message of unknown type in the config
+// dump. Unmarshaling any bytes into it records only their size and SHA-256
+// digest.
 type undecodedMessage struct{ protoreflect.Message }
 
 func (u undecodedMessage) ProtoReflect() protoreflect.Message   { return u }

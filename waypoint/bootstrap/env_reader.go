@@ -74,8 +74,9 @@ func (e envReader) varsWithPrefix(prefix string) map[string]string {
 }
 
 // unsupportedEnvVars lists the environment variables that Istio's agent reads
-// and gowaypoint does not. A variable is reported as unsupported if its value
-// is neither empty nor equal to the entry's harmless field.
+// and gowaypoint does not. If such a variable is set, it is reported as
+// unsupported, unless it has the one value (the field harmless) that makes no
+// difference.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

@@ -25,8 +25,9 @@ const (
 	envDynamicDNSAllow = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
 )
 
-// defaultJitterPercent spreads the closing of connections that were opened
-// together, such as after a rollout, over a fifth of their lifetime.
+// defaultLifetimeJitterPercent is the default random variation of a
+// connection's maximum lifetime, in percent. It keeps connections that were
+// opened together, such as after a rollout, from all closing at the same time.
 const defaultLifetimeJitterPercent = 20
 
 // readGowaypointEnv reads the GOWAYPOINT_ settings and the Wasm fetch settings

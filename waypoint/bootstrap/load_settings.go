@@ -52,7 +52,7 @@ type Bootstrap struct {
 	// ExtraTrustAnchors holds the PEM root certificates from
 	// ProxyConfig.caCertificatesPem, for identity.Store.SetExtraAnchors.
 	ExtraTrustAnchors []string
-	// FileDebounce is the value for identity.StoreOptions.Debounce
+	// CertFileDebounce is the value for identity.StoreOptions.Debounce
 	// (FILE_DEBOUNCE_DURATION, default 100 ms).
 	CertFileDebounce time.Duration
 	// CompliancePolicy is "", "fips-140-2", "fips-140-3" or "pqc"

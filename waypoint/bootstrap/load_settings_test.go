@@ -21,7 +21,8 @@ import (
 
 var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// A fixtureSection is one "-- name --" part of a fixture.
+// A fixtureSection is one section of a test file in testdata. A section starts
+// with a line of the form "-- name --".
 type fixtureSection struct{ name, text string }
 
 func parseFixture(text string) (out []fixtureSection) {
@@ -259,8 +260,9 @@ func TestGowaypointSettings(t *testing.T) {
 	}
 }
 
-// TestMaxConnections verifies the three names of the connection limit, of which
-// the newest takes precedence.
+// TestMaxConnections verifies that the downstream connection limit is read from
+// each of the three settings that can specify it, and that the newest setting
+// takes precedence.
 func TestMaxConnections(t *testing.T) {
 	const (
 		setting = `"connectionSettings":{"globalDownstreamConnectionLimit":7}`

@@ -29,9 +29,9 @@ func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
 	return true
 }
 
-// TryBeginRequest is like [Host.BeginRequest], but returns false if the cluster
-// already has max_requests in flight. If it returns true, the caller must call
-// [Host.EndRequest].
+// TryBeginRequest counts a request to the host as in flight, subject to the
+// cluster's max_requests circuit breaker. It returns false if that limit is
+// reached. If it returns true, the caller must call [Host.EndRequest].
 func (h *Host) TryBeginRequest() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.RequestsActive, c.Config().CircuitBreakers.MaxRequests) {
@@ -45,9 +45,9 @@ func (h *Host) TryBeginRequest() bool {
 	return true
 }
 
-// TryBeginSession counts a TCP session to h. It returns false if the cluster
-// has reached max_connections. If it returns true, the caller must call
-// [Host.EndSession].
+// TryBeginSession counts a proxied TCP connection to the host as active. It
+// returns false if the cluster has reached max_connections. If it returns true,
+// the caller must call [Host.EndSession].
 func (h *Host) TryBeginSession() bool {
 	c := h.cluster
 	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
@@ -91,7 +91,7 @@ func (c *Cluster) TryBeginRetry() bool {
 // EndRetry ends a retry counted by [Cluster.TryBeginRetry].
 func (c *Cluster) EndRetry() { c.Stats.RetriesActive.Add(-1) }
 
-// errConnLimit means that the cluster has reached max_connections.
+// errMaxConnectionsReached means that the cluster has reached max_connections.
 var errMaxConnectionsReached = errors.New("max_connections reached")
 
 // reserveConnection counts a connection to h that is about to be dialed. It
@@ -123,16 +123,17 @@ type pendingRequest struct {
 	ready chan struct{}
 }
 
-// pendingPollInterval is how often a pending request retries without being
-// woken. Some capacity becomes free without a notification, such as the slot of
-// an HTTP/2 stream that ends shortly after its lease is released.
+// pendingPollInterval is how often a request that is waiting for an upstream
+// connection checks again for free capacity. Polling is needed because some
+// capacity becomes free without a notification. For example, an HTTP/2 stream
+// may end shortly after its request has released it.
 const pendingPollInterval = 100 * time.Millisecond
 
 // waitForConnection queues a request for the host h after its first attempt hit
 // max_connections. It calls the function try whenever capacity may have become
-// free, until that function returns something other than errConnLimit. It
-// returns [ErrCircuitBreakerOverflow] if max_pending_requests are already
-// waiting.
+// free, until that function returns something other than
+// errMaxConnectionsReached. It returns [ErrCircuitBreakerOverflow] if
+// max_pending_requests are already waiting.
 func (c *Cluster) waitForConnection(
 	ctx context.Context, h *Host, try func() (StreamLease, error),
 ) (StreamLease, error) {
@@ -181,15 +182,16 @@ func (c *Cluster) waitForConnection(
 
 // wakePendingRequest wakes one pending request because capacity has become free
 // at h. If no request is pending, it costs only an atomic load. No wakeup is
-// lost, because a waiter increments PendingActive before it retries.
+// lost, because a waiter increments PendingRequestsActive before it retries.
 func (c *Cluster) wakePendingRequest(h *Host) {
 	if c.Stats.PendingRequestsActive.Load() > 0 {
 		c.pendingRequests.wakeOne(h)
 	}
 }
 
-// wakeOne wakes the first request that is waiting for h or, if there is none,
-// the first request in the queue.
+// wakeOne wakes the oldest queued request that is waiting for a connection to
+// the host h. If no request is waiting for h, it wakes the oldest request in
+// the queue.
 func (q *pendingRequestQueue) wakeOne(h *Host) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -98,10 +98,10 @@ func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 // TunnelConnCount returns the number of pooled HBONE connections to endpoints.
 func (m *Manager) TunnelConnCount() int { return m.tunnelPool.NumConns() }
 
-// Update applies the clusters of p. Existing clusters get their new
-// configuration and keep their state. Clusters that are missing from p stay
-// until [Manager.PruneRemovedClusters], because requests that started with the
-// previous configuration may still need them.
+// Update applies the cluster configurations in p. Existing clusters get their
+// new configuration and keep their hosts and connections. Clusters that are
+// missing from p stay until [Manager.PruneRemovedClusters], because requests
+// that started with the previous configuration may still need them.
 func (m *Manager) Update(p *compiled.Config) { m.UpdateNamedClusters(p, maps.Keys(p.Clusters)) }
 
 // UpdateNamedClusters is like [Manager.Update], but applies only the named

@@ -54,7 +54,7 @@ type Cluster struct {
 }
 
 // Stats holds the cluster's counters for the /clusters and /stats endpoints.
-// Fields whose names end in Active are gauges, and the others are totals.
+// Fields whose names end in InFlight are gauges, and the others are totals.
 type Stats struct {
 	RequestsTotal         atomic.Uint64
 	RequestsActive        atomic.Int64
@@ -66,7 +66,7 @@ type Stats struct {
 	ConnectionsActive     atomic.Int64
 	ConnectFailures       atomic.Uint64
 	NoHealthyHostErrors   atomic.Uint64
-	// Overflows counts requests rejected by max_requests or
+	// RequestOverflows counts requests rejected by max_requests or
 	// max_pending_requests. SessionOverflows and RetryOverflows count TCP
 	// sessions and retries rejected by circuit breakers.
 	RequestOverflows, SessionOverflows, RetryOverflows atomic.Uint64
@@ -76,8 +76,8 @@ type Stats struct {
 	EjectionsOverflow atomic.Uint64
 }
 
-// A clusterSnapshot is the configuration and the matching hosts that the load
-// balancer reads. It is replaced atomically as a whole.
+// A clusterSnapshot holds a cluster's configuration and its hosts, as the load
+// balancer reads them. An update replaces the whole snapshot atomically.
 type clusterSnapshot struct {
 	cfg *compiled.Cluster
 	// hosts lists all hosts in configuration order. levels groups the usable
@@ -206,8 +206,9 @@ func (c *Cluster) close() {
 	c.outlierCheckPending.Store(false)
 }
 
-// sweepIdleConns closes the connections that have been idle for too long, and
-// removes unused on-demand hosts. It is called once per interval.
+// sweepIdleConns closes the connections that have been idle for too long. It
+// also removes unused hosts that were created on demand for ORIGINAL_DST or
+// dynamic DNS requests. The argument interval is the time between calls.
 func (c *Cluster) sweepIdleConns(now time.Time, interval time.Duration) {
 	v := c.snapshot.Load()
 	for _, h := range v.hosts {

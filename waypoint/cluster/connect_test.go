@@ -18,8 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestConnectFailureAtEachHop verifies that a failed connection attempt names
-// the failed hop, is counted as a failure, and leaves nothing open.
+// TestConnectFailureAtEachHop makes each layer of an upstream connection (TCP,
+// TLS, CONNECT) fail in turn. It verifies that the error names the layer, that
+// the failure is counted, and that no connection stays open.
 func TestConnectFailureAtEachHop(t *testing.T) {
 	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
 	closedPort := compiled.Hop{Dial: "nobody"}
@@ -113,8 +114,10 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	}
 }
 
-// TestEachOptionSetsOwnBindingFields verifies that each cluster option alone
-// creates a Binding, and sets only the fields that it needs.
+// TestEachOptionSetsOwnBindingFields covers the cluster options that tie
+// upstream connections to a server name or client address. It verifies that
+// each option by itself yields a [ConnBinding] with only the fields that the
+// option needs.
 func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
@@ -138,8 +141,9 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	}
 }
 
-// TestHopsKeyDistinguishesHops verifies that different hop sequences never
-// share a connection, which would have the wrong identity or destination.
+// TestHopsKeyDistinguishesHops verifies that different lists of connection
+// layers (TCP, TLS, CONNECT) get different pool keys. Otherwise a request could
+// use a connection with the wrong identity or destination.
 func TestHopsKeyDistinguishesHops(t *testing.T) {
 	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
 	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
@@ -162,8 +166,9 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 	}
 }
 
-// TestClusterLeaseAccounting verifies that a request that the proxy originates
-// is counted like a client's request, on success and on every error path.
+// TestClusterLeaseAccounting verifies that a request that the proxy itself
+// originates updates the cluster's request counters, on success and on every
+// error path.
 func TestClusterLeaseAccounting(t *testing.T) {
 	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A ConnBinding ties an upstream connection to a server name or a client, in
-// addition to its endpoint. A request may use only a connection with an equal
-// ConnBinding. For most clusters the ConnBinding is nil, and all requests share
-// connections.
+// A ConnBinding restricts the reuse of an upstream connection to requests for
+// the same TLS server name or from the same client address. A request may use
+// only a pooled connection whose ConnBinding equals its own. For most clusters
+// the ConnBinding is nil, and all requests share connections.
 type ConnBinding struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
@@ -27,11 +27,13 @@ type ConnBinding struct {
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// BindingForRequest returns the [ConnBinding] for the HTTP request q, or nil if
-// all requests to the cluster share connections. The server name is the value
-// of the header named by override_auto_sni_header if present, and otherwise the
-// request's authority after route rewrites. client and local are the addresses
-// of the downstream connection.
+// BindingForRequest returns the server name and client address that an upstream
+// connection must have in order to carry the HTTP request q. It returns nil if
+// all requests to the cluster share connections.
+//
+// The server name is the value of the header named by override_auto_sni_header
+// if present, and otherwise the request's authority after route rewrites. The
+// arguments client and local are the addresses of the downstream connection.
 func (c *Cluster) BindingForRequest(q *message.Head, client, local netip.AddrPort) *ConnBinding {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -98,8 +100,9 @@ func (b *ConnBinding) clone() *ConnBinding {
 	return &own
 }
 
-// sameBinding reports whether a and b are equal, in which case a connection
-// created for a may carry a request with b.
+// sameBinding reports whether two bindings have the same server name settings
+// and client addresses. If so, requests with these bindings may share an
+// upstream connection.
 func sameBinding(a, b *ConnBinding) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // poolKey returns the connection pool key for b, which is equal for equal

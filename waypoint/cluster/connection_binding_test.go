@@ -146,9 +146,10 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	}
 }
 
-// TestIdleBoundConnectionsAreLimited verifies that a client that uses a new
-// name or connection for each request cannot exhaust the memory of the proxy or
-// the endpoint.
+// TestIdleBoundConnectionsAreLimited verifies the limit on idle upstream
+// connections that are reserved for one server name or client address. Without
+// it, a client that uses a new name or connection for each request could
+// exhaust the memory of the proxy or the endpoint.
 func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
@@ -252,9 +253,10 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestBindingEqualityMatchesPoolKey verifies that HTTP/1.1, which compares
-// Bindings, and HTTP/2, which uses their keys, share connections among the same
-// requests.
+// TestBindingEqualityMatchesPoolKey verifies that two [ConnBinding] values are
+// equal exactly if their pool keys are. The HTTP/1.1 pool compares the values
+// and the HTTP/2 pool compares the keys, so both must agree on which requests
+// share a connection.
 func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
 	all := []*ConnBinding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},

@@ -12,9 +12,9 @@ import (
 // unless TLS to the endpoint has been enabled or tightened. See
 // [DialGeneration.AllowsLongLivedStreams].
 
-// A DialGeneration identifies the version of a host's dial settings with which
-// a connection was opened. The generation increases each time these settings
-// change.
+// A DialGeneration records which version of a host's connection settings, such
+// as its TLS configuration, was used to open a connection. The version number
+// increases each time these settings change.
 type DialGeneration struct {
 	host   *Host
 	number uint32
@@ -25,9 +25,9 @@ type DialGeneration struct {
 func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dialGeneration.Load()} }
 
 // AllowsLongLivedStreams reports whether a long-lived stream, such as a
-// WebSocket or a TCP session, may continue on a connection dialed at generation
-// w. It returns false if TLS to the endpoint has since been enabled or
-// tightened.
+// WebSocket or a TCP session, may continue on a connection that was opened with
+// the settings version w. It returns false if TLS to the endpoint has since
+// been enabled or made stricter.
 func (w DialGeneration) AllowsLongLivedStreams() bool {
 	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
 }
@@ -36,10 +36,10 @@ func (w DialGeneration) AllowsLongLivedStreams() bool {
 // generation w.
 func (w DialGeneration) isCurrent() bool { return w.number == w.host.dialGeneration.Load() }
 
-// setEndpoint applies a new endpoint configuration. If the dial settings
-// changed, it starts a new generation and closes idle connections.
-// sanCheckAdded indicates that the cluster has just started to verify the
-// server's name.
+// setEndpoint replaces the host's endpoint configuration with ep. If the
+// connection settings changed, it increments their version number and closes
+// idle connections. sanCheckAdded indicates that the cluster has just started
+// to verify the server's name.
 func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -56,11 +56,12 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.closeIdleConnsLocked()
 }
 
-// isTLSTightened reports whether the innermost connection layer of an endpoint
-// uses TLS that is new or different after an update, or that has started to
-// verify the server's name. The arguments old and now list the layers before
-// and after the update. It returns false if TLS was removed, because there is
-// then nothing to protect.
+// isTLSTightened reports whether an update makes TLS to an endpoint stricter.
+// That is the case if the update adds TLS, changes its settings, or starts to
+// verify the server's name (sanCheckAdded). oldHops and newHops list the
+// connection layers before and after the update, and only the innermost layer
+// is compared. It returns false if TLS was removed, because there is then
+// nothing to protect.
 func isTLSTightened(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))

@@ -69,8 +69,9 @@ func isInterfaceAddr(a netip.Addr) bool {
 	})
 }
 
-// dialHop connects to the address of hop, or to the first reachable one if it
-// has several. It applies the [DialPolicy] to addresses chosen by clients.
+// dialHop opens a TCP connection to the address in the argument hop. If hop has
+// several addresses, it uses the first one that is reachable. Addresses
+// resolved from a client-chosen host name must be allowed by the [DialPolicy].
 func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
 	if !hop.ClientChosen && len(hop.FallbackAddrs) == 0 {
 		return m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)

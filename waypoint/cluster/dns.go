@@ -70,9 +70,9 @@ func (r *dnsRefresher) stop() {
 	}
 }
 
-// refreshLoop resolves the i-th name repeatedly until ctx is canceled. It calls
-// firstLookup after each lookup and on return, so that function must be
-// idempotent.
+// refreshLoop repeatedly resolves the DNS name at index i of the cluster's
+// configuration, until ctx is canceled. It calls the function firstLookup after
+// each lookup and on return, so that function must be idempotent.
 func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, firstLookup func()) {
 	defer firstLookup()
 	n := &r.cfg.Names[i]

@@ -29,10 +29,11 @@ func pickAddressOrError(c *Cluster, name string) string {
 	return h.DisplayName()
 }
 
-// TestDynamicDNSRefreshTiming verifies that a result is valid for its TTL, but
-// at least for MinRefresh, or for Refresh if it has no TTL. Shortly after it
-// expires, it is still used during the new lookup. Later, a request waits for
-// the lookup.
+// TestDynamicDNSRefreshTiming verifies how long a DNS lookup result is cached:
+// for its TTL, but at least for the minimum refresh interval, or for the
+// regular refresh interval if it has no TTL. A result that has only just
+// expired is still used during the new lookup. Later requests wait for the
+// lookup.
 func TestDynamicDNSRefreshTiming(t *testing.T) {
 	for ttl, holds := range map[time.Duration]time.Duration{
 		30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute,

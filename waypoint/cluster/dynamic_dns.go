@@ -249,8 +249,8 @@ func matchesWildcard(wildcard, host string) bool {
 	return wildcard == "" || strings.EqualFold(wildcard, host)
 }
 
-// sweep closes idle connections and evicts names that have not been requested
-// for cfg.Forget.
+// sweep closes idle connections and removes the DNS names that no client has
+// requested within the cache's configured expiry time.
 func (n *dnsCache) sweep(now time.Time, interval time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -24,9 +24,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A fakeNode is an in-memory node whose pods are reached through HBONE tunnels,
-// together with a cluster "c" of these pods. It runs on a fake clock. The pods
-// serve both HTTP/1.1 and HTTP/2.
+// A fakeNode simulates a Kubernetes node in memory, on a fake clock. Its pods
+// are reached through HBONE tunnels and serve both HTTP/1.1 and HTTP/2. It also
+// holds a cluster named "c" whose endpoints are these pods.
 type fakeNode struct {
 	t         *testing.T
 	manager   *Manager
@@ -223,8 +223,9 @@ func (f *fakeNode) acquireLease(h *Host, b *ConnBinding) *StreamLease {
 	return &l
 }
 
-// sendAndRelease sends a request on l and releases it. It returns the number of
-// the connection that was used, or the error text.
+// sendAndRelease sends a request for path on the upstream stream l and then
+// releases the stream. It returns the sequence number that the fake pod gave
+// the connection, or the error text.
 func sendAndRelease(l *StreamLease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}

@@ -31,8 +31,9 @@ type directCluster struct {
 	idleTime       time.Duration
 }
 
-// directClusterTTL is how long an unused direct cluster is kept, since its
-// filter may have been removed. Its DNS name is refreshed until then.
+// directClusterTTL is how long the proxy keeps an unused cluster that it
+// created for a filter's google_grpc address. The cluster must expire because
+// the filter may have been removed. Its DNS name is refreshed until then.
 const directClusterTTL = 5 * time.Minute
 
 // DirectCluster returns the cluster for a server that the configuration

@@ -16,7 +16,8 @@ import (
 )
 
 // TestConnectionsAreReused verifies that a connection is pooled for the next
-// request, and that each lease carries the details that telemetry needs.
+// request, and that each request gets the connection details that telemetry
+// needs.
 func TestConnectionsAreReused(t *testing.T) {
 	withPeerInfo := podEndpoint(1)
 	withPeerInfo.Hops[1].Connect.WantsPeerInfo = true
@@ -111,8 +112,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// TestOnlyShortIdleTimeoutsUseFastSweep verifies that a cluster is no longer
-// swept every second once its idle timeout becomes long or it is removed.
+// TestOnlyShortIdleTimeoutsUseFastSweep verifies that only clusters with a
+// short idle timeout are checked for idle connections every second. The
+// frequent check must stop when the timeout becomes long or the cluster is
+// removed.
 func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeNode, _ *Host) {
 		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
@@ -135,8 +138,9 @@ type grownWindowConn struct{ message.Conn }
 
 func (grownWindowConn) Grown() int64 { return 1 }
 
-// TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel with a
-// grown window is closed early, so that other streams can use that budget.
+// TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel is closed
+// early if its HTTP/2 receive window has grown, so that other streams can use
+// the memory reserved for that window.
 func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		large, usual := f.acquireLease(h, nil), f.acquireLease(h, nil)
@@ -381,9 +385,9 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	}
 }
 
-// TestOldestBoundConnectionIsEvicted verifies that the oldest idle connection
-// with a Binding is closed when maxIdleBoundConns or max_connections is
-// reached.
+// TestOldestBoundConnectionIsEvicted covers idle connections that are reserved
+// for one server name or client address. It verifies that the oldest one is
+// closed when the limit on such connections or max_connections is reached.
 func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 	name := func(i int) *ConnBinding { return &ConnBinding{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {

@@ -43,8 +43,10 @@ func (g *hostSet) pickRandom() *Host {
 	return g.hostAtWeight(rand.Uint64N(g.totalWeight))
 }
 
-// hostAtWeight returns the host whose range of cumulative weight contains x,
-// which must be less than g.totalWeight.
+// hostAtWeight maps x to a host for weighted selection. The numbers from 0 to
+// g.totalWeight-1 are divided into consecutive ranges, one per host and as long
+// as its weight. It returns the host whose range contains x, which must be less
+// than g.totalWeight.
 func (g *hostSet) hostAtWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
 	if found { // x is the start of the next host's range

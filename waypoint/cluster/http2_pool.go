@@ -51,9 +51,9 @@ type poolConn struct {
 	connTelemetry *telemetry.UpstreamConn
 }
 
-// maxExcessResets is the number by which reset streams may exceed completed
-// streams before a connection is retired. The connection's open streams may
-// still be reset after that.
+// maxExcessResets is the number by which reset streams may outnumber completed
+// streams on an HTTP/2 connection. Beyond it, the pool opens no new streams on
+// the connection. Streams that are already open may still be reset.
 //
 // Peers close a connection that has too many resets (CVE-2023-44487; the limit
 // is 500 in Envoy and in this proxy), which fails all requests on it. A client
@@ -240,8 +240,8 @@ func (p *HTTP2Pool) openStream(
 	}
 }
 
-// evictIdleGroupLocked shuts down one group that has no streams, dials or
-// waiters. The caller must hold p.mu.
+// evictIdleGroupLocked shuts down the connections of one pool key that has no
+// open streams, pending dials or waiting callers. The caller must hold p.mu.
 func (p *HTTP2Pool) evictIdleGroupLocked() {
 	for key, g := range p.connGroups {
 		busy := g.pendingDials > 0 || len(g.waiters) > 0
@@ -364,15 +364,17 @@ type pingState struct {
 // PING. A stalled connection gets no new streams.
 func (p *pingState) isStalled() bool { return p.ticksWaited >= ticksPerSecond }
 
-// pingTimeoutTicks is how long, in liveness ticks, a connection may stay
-// unresponsive after a PING before it is closed. It matches the 20 s that
-// istiod sets for downstream HBONE connections.
+// pingTimeoutTicks is how long a connection may stay unresponsive after a PING
+// before it is closed, in ticks of the liveness check (250 ms each). It matches
+// the 20 s that istiod sets for downstream HBONE connections.
 const pingTimeoutTicks = 20 * ticksPerSecond
 
 var errPingTimeout = errors.New("peer did not respond to PING")
 
-// pingGroup sends a PING on each connection for key that has none outstanding.
-// It reports whether all of these connections are already known to be stalled.
+// pingConnGroup sends an HTTP/2 PING on each pooled connection with the given
+// key, unless a PING is already outstanding on it. It reports whether all of
+// these connections are stalled, meaning that they have received nothing for
+// one second since a PING.
 func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -390,8 +392,9 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	return g.isStalled()
 }
 
-// isGroupStalled reports whether the pool has connections for key and all of
-// them are stalled.
+// isGroupStalled reports whether the pool has connections with the given key,
+// and none of them has received any data in the second or more since it was
+// sent a PING.
 func (p *HTTP2Pool) isGroupStalled(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,9 +18,9 @@ type consistentHashTable interface {
 	hostFor(hash uint64, attempt int) *Host
 }
 
-// A hostHashFraction is the fraction of a hashTable that belongs to one host.
-// The fractions of all hosts sum to 1. A host is hashed by its address as Envoy
-// prints it.
+// A hostHashFraction is the fraction of a consistent hash table that belongs to
+// one host. The fractions of all hosts sum to 1. A host is hashed by its
+// address as Envoy prints it.
 type hostHashFraction struct {
 	host     *Host
 	fraction float64
@@ -39,9 +39,10 @@ type ringEntry struct {
 	host *Host
 }
 
-// newHashRing builds a ring of at least size entries, divided among the hosts
-// by their shares. The ring is enlarged as needed to give the smallest share a
-// whole number of entries.
+// newHashRing builds a RING_HASH ring with at least the given number of
+// entries. The argument shares gives each host's fraction of the entries. The
+// ring is enlarged as needed so that the smallest fraction is a whole number of
+// entries.
 func newHashRing(shares []hostHashFraction, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {

@@ -36,8 +36,10 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 	return best
 }
 
-// pickByEffectiveWeight picks a host in proportion to its weight, reduced by
-// its active requests and by slow start. slowStart may be nil.
+// pickByEffectiveWeight picks a host in proportion to its effective weight: the
+// configured weight, reduced by the host's active requests and by slow start.
+// slowStart may be nil. The argument turn is the number of picks that the
+// cluster has made.
 func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxWeightedPickCandidates]*Host
 	var upTo [maxWeightedPickCandidates]float64

@@ -53,7 +53,8 @@ var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoint
 // request in a thousand reaches this limit.
 const MaxHostRepicks = 10
 
-// livenessState holds the liveness check's state for one host.
+// livenessState holds the data with which the proxy detects that one host has
+// stopped responding, and later that it has recovered.
 type livenessState struct {
 	liveness    atomic.Int32
 	avoidedByLB atomic.Bool // changed while holding Cluster.mu
@@ -76,8 +77,9 @@ func (h *Host) IsAvoidedByLB() bool { return h.liveness.avoidedByLB.Load() }
 // liveness check that it is alive.
 func (h *Host) MarkAlive() { h.requestsAtLastResponse.Store(h.Stats.RequestsTotal.Load()) }
 
-// shouldSkipDial reports whether the host is unreachable and avoided, so that a
-// request should pick another host instead of waiting for a connection.
+// shouldSkipDial reports whether a request should pick another host instead of
+// dialing this one. That is the case if the host does not accept connections
+// and the load balancer is skipping it.
 func (h *Host) shouldSkipDial() bool { return h.IsAvoidedByLB() && h.Liveness() == Unreachable }
 
 // A livenessChange pairs a host with the new liveness state that the periodic
@@ -87,8 +89,9 @@ type livenessChange struct {
 	newState Liveness
 }
 
-// applyLivenessChanges applies all changes with a single rebuild of the
-// priority levels, because a zone failure can affect a thousand hosts.
+// applyLivenessChanges sets the new liveness state of each host in changes. It
+// rebuilds the load balancer's priority levels only once, because a zone
+// failure can affect a thousand hosts.
 func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	if len(changes) == 0 {
 		return
@@ -126,11 +129,12 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	}
 }
 
-// markAvoidedHosts decides which of the hosts that are down receive no
-// requests. By default, all of them are avoided. If max_ejection_percent is set
-// explicitly, ejected and avoided hosts together must stay within it. If no
-// responsive host remains, none is avoided, because a heuristic must not cause
-// requests to be rejected.
+// markAvoidedHosts decides which of the unreachable or unresponsive hosts the
+// load balancer skips. By default, it skips all of them. If
+// max_ejection_percent is set explicitly, skipped hosts and hosts ejected by
+// outlier detection together must stay within it; the argument ejected is the
+// number of the latter. If no responsive host remains, no host is skipped,
+// because a heuristic must not cause requests to be rejected.
 func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {
@@ -168,8 +172,8 @@ type dialAttempt struct {
 	cancelCause error
 }
 
-// errTunnelStalled means that a tunnel was being opened on a stalled
-// connection. Another connection may work.
+// errTunnelStalled means that a tunnel was being opened on an HBONE connection
+// that has stopped responding to PINGs. Another connection may work.
 var errTunnelStalled = errors.New("tunnel connection is stalled")
 
 func (l *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
@@ -190,9 +194,10 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	return c.cancelCause
 }
 
-// ageAttempts ages the pending attempts by one liveness tick. It reports
-// whether any attempt has been pending for more than graceTicks, or has failed
-// without a response since the last tick.
+// ageAttempts adds one tick of the liveness check (250 ms) to the age of each
+// pending connection attempt. It reports whether the host looks unreachable: an
+// attempt has been pending for more than graceTicks, or has failed without a
+// response since the last tick.
 func (l *dialTracker) ageAttempts(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -204,9 +209,9 @@ func (l *dialTracker) ageAttempts(graceTicks int) (unreachable bool) {
 	return unreachable
 }
 
-// cancelAll cancels the pending attempts with the given cause. An attempt that
-// is already a redial is not canceled with errTunnelStalled, so each caller
-// redials at most once.
+// cancelAll cancels the host's pending connection attempts with the given
+// cause. If the cause is errTunnelStalled, it skips attempts that are already
+// second tries, so that each caller dials again at most once.
 func (l *dialTracker) cancelAll(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -52,8 +52,9 @@ type livenessChecker struct {
 	running  bool // a tick is scheduled or running
 }
 
-// startLivenessCheck registers c with the liveness check, which then visits it
-// until it is idle and all its hosts are responsive.
+// startLivenessCheck starts the periodic check for unresponsive hosts in the
+// cluster. The check continues until the cluster is idle and all its hosts are
+// responsive.
 func (c *Cluster) startLivenessCheck() {
 	if c.livenessCheckRegistered.Load() { // fast path for nearly all requests
 		return
@@ -90,7 +91,7 @@ func (m *Manager) checkLiveness() {
 		}
 		c.livenessCheckRegistered.Store(false)
 		// A request may have started since the check above. Any later request
-		// sees that inLivenessCheck is false.
+		// sees that livenessCheckRegistered is false.
 		if c.isBusy() {
 			c.startLivenessCheck()
 		}
@@ -116,8 +117,9 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 	return requestCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
-// A livenessObservation holds the data that earlier liveness ticks collected
-// about a host. Each tick compares the host's counters with it.
+// A livenessObservation holds a host's request counters and PING state from
+// earlier runs of the periodic liveness check. Each run compares the host's
+// current counters with them to detect that the host has stopped responding.
 type livenessObservation struct {
 	requestCounts                                     // at the last tick
 	activeRequests         int64                      // requests in flight at the last tick
@@ -141,8 +143,9 @@ type livenessObservation struct {
 	pingSent     bool // the PING's result is not checked yet
 }
 
-// checkLiveness runs one liveness tick for the cluster's hosts, and reports
-// whether the cluster needs further ticks.
+// checkLiveness examines the cluster's hosts once to find those that have
+// stopped responding or have recovered. It is called four times a second, and
+// reports whether it needs to be called again.
 func (c *Cluster) checkLiveness() (keepWatching bool) {
 	v := c.snapshot.Load()
 	keepWatching = c.isBusy()
@@ -205,8 +208,9 @@ func (c *Cluster) halveGracePeriods(v *clusterSnapshot) {
 	}
 }
 
-// evaluateLiveness returns the state that h should have after the current tick.
-// It also advances the host's PING and probe schedules.
+// evaluateLiveness determines whether the host h is now responsive, unreachable
+// or unresponsive. It also advances the schedules for the host's PINGs and
+// recovery probes.
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
 	dialGrace := max(int(c.dialGraceTicks.Load()), ticksPerSecond)
@@ -240,8 +244,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	return Responsive
 }
 
-// isUnresponsive reports whether h has not responded to any request since its
-// last response, and this is too unlikely to be a coincidence.
+// isUnresponsive reports whether the host h appears to be hung. That is the
+// case if the requests sent since its last response are all still waiting, and
+// the other hosts' response rate makes that too unlikely to be a coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.tickHistory
 	old := e.startedRequestsByTick[ticksPerSecond] // only requests at least a second old

@@ -309,8 +309,8 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 }
 
 // TestConfigLimitsAvoidedHosts verifies that an explicit max_ejection_percent
-// limits the number of avoided hosts, and that no host is avoided in panic
-// mode.
+// limits how many unresponsive hosts the load balancer skips, and that it skips
+// none in panic mode.
 func TestConfigLimitsAvoidedHosts(t *testing.T) {
 	bound, free := testOutlierConfig(), testOutlierConfig()
 	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true

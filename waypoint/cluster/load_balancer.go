@@ -109,10 +109,11 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 	return got.(*Host), nil
 }
 
-// choosePriority selects a priority level using the argument draw, a number in
-// [0, 1). Each level receives as much of the remaining traffic as its health
-// allows. Levels whose bits are set in the mask skip are excluded, unless no
-// other level has capacity. It may return nil if no level has capacity.
+// choosePriority selects the priority level for a request, using randomValue, a
+// number in [0, 1). Levels are considered in order, and each receives as much
+// of the remaining traffic as its health allows. Levels whose bits are set in
+// skipMask are excluded, unless no other level has capacity. It may return nil
+// if no level has capacity.
 func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *priorityLevel {
 	if len(v.priorityLevels) == 1 {
 		return &v.priorityLevels[0]
@@ -181,9 +182,10 @@ func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) 
 	return h
 }
 
-// maxSlowStartRepicks limits how often a pick is repeated because it chose a
-// host in slow start. If all hosts are new, four out of five picks finish
-// within the limit, and the rest use their last draw.
+// maxSlowStartRepicks limits how often the load balancer picks again after it
+// has rejected a host that is in slow start. If all hosts are in slow start,
+// four out of five requests accept a host within the limit. The other requests
+// use the last host picked.
 const maxSlowStartRepicks = 16
 
 // slowStartFactor returns the fraction of its normal traffic that h should
@@ -197,8 +199,9 @@ func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 	return max(s.MinWeight, math.Pow(float64(max(age, 0))/float64(s.Window), 1/s.Aggression))
 }
 
-// pickFromHostSet picks a host for the policies that do not depend on the
-// number of active requests. It does not apply slow start.
+// pickFromHostSet picks one of the hosts in l for a load balancing policy that
+// does not depend on the number of active requests, such as ROUND_ROBIN or
+// RANDOM. It does not apply slow start.
 func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:

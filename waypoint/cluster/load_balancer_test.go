@@ -14,9 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// endpointsFromLayout builds endpoints from one word per priority. In a word,
-// "+" is a healthy endpoint, "-" an unhealthy one and "d" a degraded one. "."
-// is an empty priority.
+// endpointsFromLayout builds test endpoints from a string such as "++- +",
+// which has one space-separated word per priority level. In a word, "+" is a
+// healthy endpoint, "-" an unhealthy one and "d" a degraded one. "." is an
+// empty priority level.
 func endpointsFromLayout(priorities string) (all []*compiled.Endpoint) {
 	for p, word := range strings.Fields(priorities) {
 		for i, c := range strings.Trim(word, ".") {

@@ -13,8 +13,9 @@ import (
 // seen by outlier detection.
 type Outcome uint8
 
-// The first three outcomes are responses from the endpoint. The others are
-// local-origin outcomes, which the proxy observed on the connection.
+// These are the values of [Outcome]. Succeeded, ServerError and GatewayError
+// describe a response from the endpoint. The others describe events that the
+// proxy observed on the connection, which Envoy calls local origin.
 const (
 	// Succeeded is a response with a status below 500.
 	Succeeded Outcome = iota
@@ -192,9 +193,10 @@ func (c *Cluster) outlierHostsLocked(v *clusterSnapshot) []*Host {
 	return hosts
 }
 
-// ejectLocked ejects h unless that would exceed max_ejection_percent of the
-// given number of members, and reports whether it did. The caller must update
-// the priority levels.
+// ejectLocked ejects the host h from load balancing, and reports whether it
+// did. It does not eject h if that would exceed max_ejection_percent of
+// hostCount, the number of hosts in the cluster. The caller must update the
+// priority levels.
 func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, hostCount int) bool {
 	cfg := v.cfg.Outlier
 	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A priorityLevel holds the hosts of one priority.
+// A priorityLevel holds the hosts of a cluster that have the same load
+// balancing priority, together with their health totals.
 type priorityLevel struct {
 	hostSet               // usable hosts; all hosts in panic mode
 	healthyHostCount  int // usable hosts, out of total
@@ -96,9 +97,10 @@ func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []prio
 	return ls
 }
 
-// setCapacityAndPanicMode sets the capacity of each level and decides which
-// levels are in panic mode. panicThreshold is a percentage; istiod's default of
-// 0 disables panic mode.
+// setCapacityAndPanicMode computes the fraction of traffic that each priority
+// level can accept, and decides which levels are in panic mode, where unhealthy
+// hosts get traffic too. panicThreshold is a percentage; istiod's default of 0
+// disables panic mode.
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.
@@ -161,9 +163,10 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	}
 }
 
-// hashFractions returns each host's fraction of the level's hash table. With
-// localities, a host gets a fraction of its locality's share. As in Envoy, a
-// locality's share does not shrink when its hosts fail; its remaining hosts
+// hashFractions returns the fraction of the consistent hash table that each
+// host of the priority level gets. With locality weighting, the table is first
+// divided among the localities and then among their hosts. As in Envoy, a
+// locality's fraction does not shrink when its hosts fail; its remaining hosts
 // take over their part.
 func (l *priorityLevel) hashFractions() []hostHashFraction {
 	if len(l.localities) == 0 {
@@ -245,8 +248,8 @@ func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt
 	return h
 }
 
-// rebuildLevelsIfStale rebuilds the priority levels if they do not reflect all
-// ejections.
+// rebuildLevelsIfStale rebuilds the load balancer's priority levels if outlier
+// detection has ejected hosts since they were last built.
 func (c *Cluster) rebuildLevelsIfStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -80,11 +80,12 @@ func (p *recoveryProbe) tick(h *Host) {
 	}()
 }
 
-// resetBackoff makes the next probe run on the next tick. It is called when
-// another host recovers, because this host may have recovered too, and the
-// first host should not carry all the traffic until later probes. A dial in
-// progress is canceled, because the kernel may wait for seconds before it
-// retransmits the SYN.
+// resetBackoff makes the next recovery probe for this host run on the next tick
+// of the liveness check. It is called when another host of the cluster
+// recovers. This host may have recovered too, and the other host should not
+// carry all the traffic in the meantime. A probe that is still dialing is
+// canceled, because the kernel may wait for seconds before it retransmits the
+// SYN.
 func (p *recoveryProbe) resetBackoff() {
 	if p.backoffTicks > minProbeBackoffTicks {
 		p.ticksUntilNext, p.backoffTicks = 1, minProbeBackoffTicks
@@ -94,8 +95,9 @@ func (p *recoveryProbe) resetBackoff() {
 	}
 }
 
-// recordConnectSuccess records that an unreachable host accepted a connection,
-// so that the next liveness tick can restore it.
+// recordConnectSuccess records that a host that was marked as unreachable has
+// accepted a connection. The next run of the liveness check then returns the
+// host to load balancing.
 func (h *Host) recordConnectSuccess() {
 	if h.Liveness() == Unreachable {
 		h.liveness.connectSucceeded.Store(true)
@@ -103,9 +105,10 @@ func (h *Host) recordConnectSuccess() {
 }
 
 // probeConnect reports whether the host responds to a connection attempt. If
-// the attempt takes a second or more, a second attempt shows whether the path
-// was interrupted or is always slow. In the latter case, the cluster's
-// dialGraceTicks is raised, and then decays over time.
+// the attempt takes a second or more, it dials again to find out whether the
+// network path was interrupted or is always slow. If the path is always slow,
+// it increases the time that the cluster's dials may take before their host
+// counts as unreachable. That extra time decays later.
 func (h *Host) probeConnect() bool {
 	c := h.cluster
 	for retried := false; ; retried = true {

@@ -194,9 +194,10 @@ func TestProbesOneAtATime(t *testing.T) {
 	})
 }
 
-// TestDialGraceAdaptsToSlowPath verifies that a path that is always slow is not
-// treated as unreachable. The cluster learns to wait three times the dial time,
-// and then halves that grace period every minute.
+// TestDialGraceAdaptsToSlowPath verifies that a host is not marked as
+// unreachable just because connecting to it is always slow. The cluster learns
+// to wait for three times the measured dial time, and then halves that wait
+// every minute.
 func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
@@ -432,8 +433,9 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	})
 }
 
-// TestMarkAvoidedHosts verifies that max_ejection_percent limits ejected and
-// avoided hosts together.
+// TestMarkAvoidedHosts verifies that max_ejection_percent limits the sum of the
+// hosts that outlier detection ejects and the hosts that are skipped as
+// unresponsive.
 func TestMarkAvoidedHosts(t *testing.T) {
 	for _, c := range []struct {
 		hosts   string // w: well, s: down, e: ejected, b: s and e

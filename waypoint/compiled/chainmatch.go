@@ -89,7 +89,9 @@ func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
 	}
 }
 
-// A PortMatch selects a [ProtocolMatch] by destination port.
+// A PortMatch is the step of filter chain selection that matches the
+// destination port. It maps each port to a [ProtocolMatch], which selects the
+// chain.
 type PortMatch struct {
 	Ports map[uint16]*ProtocolMatch
 	// AnyPort is used for ports that are not in Ports. Attached workloads use
@@ -128,9 +130,10 @@ func (m *ProtocolMatch) ForProtocol(s SniffedProtocol) *Chain {
 	return cmp.Or(m.Chain, sniffed[s], m.Default)
 }
 
-// Lookup returns the match for a tunnel. It tries the CONNECT authority first
-// if the listener matches authorities, and then the tunnel's local address. It
-// returns nil if no chain matches.
+// Lookup returns the filter chains that can serve a tunnel with the given
+// CONNECT authority and local address. The detected protocol then selects one
+// of them. Lookup tries the authority first if the listener matches
+// authorities, and then the address. It returns nil if no chain matches.
 func (d *InternalListener) Lookup(authority string, local netip.AddrPort) *ProtocolMatch {
 	if d.Authorities != nil {
 		if m := d.Authorities[authority].lookupPort(local.Port()); m != nil {

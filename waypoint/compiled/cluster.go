@@ -82,8 +82,9 @@ type Cluster struct {
 	ConfigErr error
 }
 
-// NeedsDedicatedConns reports whether a connection to the cluster is tied to
-// one server name or one client, and so cannot be shared by all requests.
+// NeedsDedicatedConns reports whether each upstream connection of the cluster
+// is specific to one TLS server name or one client address. Such a connection
+// cannot be shared by all requests.
 func (c *Cluster) NeedsDedicatedConns() bool {
 	return c.AutoSNI || c.AutoSANValidation || c.SendsProxyHeader
 }
@@ -160,7 +161,8 @@ const (
 	Degraded
 )
 
-// A Hop is one layer of the connection to an endpoint. Exactly one of Dial,
+// A Hop is one layer of the connection to an endpoint: a TCP dial, a TLS
+// handshake, a CONNECT tunnel or a PROXY protocol header. Exactly one of Dial,
 // TLS, Connect and ProxyProtocol is set.
 type Hop struct {
 	Dial string // TCP address as "ip:port"
@@ -184,8 +186,8 @@ type Hop struct {
 	MaxRequests uint32
 }
 
-// A ConnectRequest describes an HTTP/2 CONNECT request. The hops that follow it
-// run inside the tunnel.
+// A ConnectRequest describes the HTTP/2 CONNECT request that opens an upstream
+// tunnel. Any later layers of the connection run inside that tunnel.
 type ConnectRequest struct {
 	Authority string
 	Headers   []header.Field
@@ -209,7 +211,8 @@ const (
 	ProxyV2
 )
 
-// OriginalDst turns a tunnel's destination address into an endpoint.
+// OriginalDst holds the functions with which an ORIGINAL_DST cluster builds an
+// upstream endpoint from the destination address of the client's tunnel.
 type OriginalDst struct {
 	// Hops returns the hops that reach dst.
 	Hops func(dst netip.AddrPort) []Hop

@@ -37,8 +37,9 @@ type Config struct {
 	WarmingChains map[*Chain]*Chain
 }
 
-// ServingChain returns the chain that serves the traffic of c: the previous
-// version while c is warming, and c itself otherwise. c may be nil.
+// ServingChain returns the filter chain that currently serves the traffic of
+// the chain c. While c is waiting for resources such as a Wasm module, that is
+// the previous version of c. Otherwise it is c itself. c may be nil.
 func (p *Config) ServingChain(c *Chain) *Chain {
 	if previous := p.WarmingChains[c]; previous != nil {
 		return previous
@@ -247,8 +248,9 @@ type AddressDetector struct {
 }
 
 // A Filter is an HTTP filter together with the optional interfaces that it
-// implements, so that the type assertions run once instead of for each request.
-// Responder and Finisher are nil if the filter does not implement them.
+// implements. The type assertions for these interfaces run once at compile time
+// instead of for each request. Responder and Finisher are nil if the filter
+// does not implement them.
 type Filter struct {
 	filter.HTTP
 	Responder filter.Responder
@@ -259,7 +261,8 @@ type Filter struct {
 	IsRecheckStage bool
 }
 
-// NewFilter returns a Filter for f with its optional interfaces resolved.
+// NewFilter wraps the HTTP filter f in a [Filter], and sets Responder and
+// Finisher if f implements those interfaces.
 func NewFilter(f filter.HTTP) Filter {
 	out := Filter{HTTP: f}
 	out.Responder, _ = f.(filter.Responder)

@@ -54,9 +54,10 @@ type ConnectionLifetime struct {
 	MaxRequests uint32
 }
 
-// OrDefault returns l if l sets any limit, and otherwise returns its argument.
-// The two values are never mixed, so a limit always keeps the jitter configured
-// with it.
+// OrDefault returns l if it limits the connection's duration or request count,
+// and otherwise returns the default limits in its argument. Fields of the two
+// values are never mixed, so a limit always keeps the jitter configured with
+// it.
 func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifetime {
 	if l.Duration == 0 && l.MaxRequests == 0 {
 		return other

@@ -16,9 +16,10 @@ import (
 )
 
 // A Checker validates serialized xDS resources and reports the errors for which
-// Envoy would reject them. It caches the parts that it has found valid. With
-// 10,000 Services, one listener has 10,000 chains that differ mainly in their
-// routes, and a push usually changes only one.
+// Envoy would reject them. It remembers which parts of a resource, such as
+// filter chains, it has found valid, and skips them next time. With 10,000
+// Services, one listener has 10,000 chains that differ mainly in their routes,
+// and a push usually changes only one.
 //
 // Parts are cached by a hash of their bytes (maphash with a per-process seed),
 // and a part with a cached hash is not validated again. This is safe because
@@ -44,8 +45,10 @@ func NewChecker() *Checker {
 	}
 }
 
-// maxValidHashes is the capacity of each of the two cache generations. A mesh
-// of 10,000 Services has 30,000 parts.
+// maxValidHashes limits the Checker's cache of configuration parts, such as
+// filter chains, that are known to be valid. The cache consists of a recent and
+// an older set of hashes, and this is the capacity of each. A mesh of 10,000
+// Services has 30,000 parts.
 const maxValidHashes = 1 << 17
 
 func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
@@ -89,7 +92,8 @@ func (c *Checker) checkUnlessCached(v *validator, h uint64, check func()) {
 	}
 }
 
-// The kinds of cached parts. The kind is included in a part's hash.
+// These constants identify the kinds of configuration whose validation result
+// is cached. The kind is hashed together with the serialized bytes.
 const (
 	hashKindChain byte = iota
 	hashKindIPRange
@@ -147,8 +151,9 @@ func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Va
 	return r, nil
 }
 
-// checkMessage decodes and validates an entire resource. Only its extensions
-// are cached.
+// checkMessage decodes the serialized xDS resource raw and validates all of it,
+// adding errors to v. Only the validation of its nested extension
+// configurations uses the cache.
 func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) error {
 	m := NewMessage(typeURL)
 	if m == nil {
@@ -204,8 +209,10 @@ func (c *Checker) hashChainName(chain []byte) uint64 {
 	return maphash.Bytes(c.seed, name)
 }
 
-// checkChain validates the serialized filter chain at index i, whose hash h is
-// not cached. It returns the chain's errors instead of adding them to v.
+// checkChain validates the serialized filter chain raw, which is at index i of
+// its listener. h is the chain's hash, which the caller did not find in the
+// cache of valid chains. checkChain returns the chain's errors instead of
+// adding them to v.
 func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {

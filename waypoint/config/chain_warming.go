@@ -34,9 +34,9 @@ type chainWarmingState struct {
 	previousChain *compiled.Chain
 }
 
-// startWarming marks the newly compiled filter chain ch as warming if it is
-// waiting for a resource. The argument last is the previous version of the
-// chain, or nil.
+// startWarming marks the newly compiled filter chain ch as warming if it needs
+// a resource that has not arrived, such as an extension config. The argument
+// last is the previous version of the chain, or nil.
 func startWarming(ch, last *compiledChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
@@ -52,7 +52,8 @@ func startWarming(ch, last *compiledChain) {
 	}
 }
 
-// warmingDeadline returns when the warming chain stops waiting.
+// warmingDeadline returns the time at which the filter chain stops waiting for
+// its missing resources.
 func (c *compiledChain) warmingDeadline() time.Time {
 	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
 		return c.warming.since.Add(wasmModuleWaitTimeout)
@@ -60,8 +61,8 @@ func (c *compiledChain) warmingDeadline() time.Time {
 	return c.warming.since.Add(resourceWaitTimeout)
 }
 
-// updateWarming records the listener's warming chains in p, and ends the waits
-// that have timed out.
+// updateWarming records in p which filter chains of the listener ls are still
+// waiting for resources, and ends the waits that have timed out.
 func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Config) {
 	for _, ch := range ls.chainsWithProblems {
 		if ch.warming == nil {

@@ -172,9 +172,9 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 	return p, nil
 }
 
-// compilePorts compiles the port level of the matcher, which is nested in an
-// authority or address match. A matcher that cannot be represented yields a
-// chain that fails closed.
+// compilePorts compiles the part of a filter_chain_matcher that matches the
+// destination port. That part is nested in an authority or address match. If it
+// has an unsupported form, the result selects a filter chain that fails closed.
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedTree(onMatch)
 	if err != nil {

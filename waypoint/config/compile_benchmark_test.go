@@ -97,9 +97,10 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 	return l, chains, err
 }
 
-// splitIntoFields converts r to the RawFields form, as the xDS client does for
-// a large resource. Fields that are already in known share its memory. A
-// malformed resource is returned unchanged.
+// splitIntoRawFields splits the serialized resource r into its top-level
+// protobuf fields and stores them in RawFields, as the xDS client does for a
+// large resource. A field that is already in the map known reuses the map's
+// copy of the bytes. A malformed resource is returned unchanged.
 func splitIntoRawFields(r Resource, known map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Raw; len(raw) > 0; {

@@ -57,8 +57,9 @@ func computeDigest(b []byte) (d contentDigest) {
 	return d
 }
 
-// compileInputs records everything that was looked up while a filter chain or
-// cluster was compiled.
+// compileInputs records the other xDS resources and internal listeners on which
+// a compiled filter chain or cluster depends. The compiled result can be reused
+// as long as they are unchanged.
 type compileInputs struct {
 	resourceLookups        []resourceLookup
 	listenerLookups        []listenerLookup
@@ -130,8 +131,9 @@ func (g *resourceGraph) inputsUnchanged(inputs *compileInputs) bool {
 		g.listenerTargetsUnchanged(inputs)
 }
 
-// listenerTargetsUnchanged reports whether the internal listeners recorded in
-// inputs still have the same targets.
+// listenerTargetsUnchanged reports whether each internal listener recorded in
+// the argument inputs still resolves to the same compiled listener or tunnel
+// forwarder.
 func (g *resourceGraph) listenerTargetsUnchanged(inputs *compileInputs) bool {
 	return !slices.ContainsFunc(inputs.listenerLookups, func(prev listenerLookup) bool {
 		return g.listenerTargets[prev.listenerName] != prev.internalListenerTarget
@@ -176,8 +178,9 @@ func (g *resourceGraph) affectedClusters(changed ResourceChanges) map[string]boo
 	return touched
 }
 
-// storeCluster caches the cluster base b, still without endpoints, and returns
-// the new entry. It replaces any entry with the same name.
+// storeCluster adds the named cluster to the cache, replacing any entry with
+// that name, and returns the new entry. raw is the serialized Cluster resource,
+// and b holds its compiled settings without endpoints.
 func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *compiledCluster {
 	m.removeCluster(name)
 	now := &compiledCluster{raw: raw, base: b}
@@ -225,8 +228,9 @@ func (m *compileCache) recordEDSChange(name string) {
 	}
 }
 
-// EDSNames returns the sorted names of the assignments that the clusters of the
-// last compilation use or wait for.
+// EDSNames returns the sorted names of the EDS resources
+// (ClusterLoadAssignments) that the clusters of the last compilation use or
+// wait for.
 func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.clustersByEDSName)) }
 
 // EDSChanges returns the names added to and removed from [Compiler.EDSNames]

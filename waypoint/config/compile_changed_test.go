@@ -64,8 +64,9 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	}
 }
 
-// checkFaultsComplete verifies that [Compiler.FaultReport], which skips most
-// parts, includes every fault of the full report.
+// checkFaultsComplete verifies that the abridged report from
+// [Compiler.FaultReport] includes every configuration problem that the full
+// report lists.
 func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()

@@ -37,8 +37,9 @@ type compiledCluster struct {
 	endpointCache map[contentDigest]compiledEndpoint
 }
 
-// A clusterBase is a compiled Cluster without its endpoints. It is recompiled
-// only when the Cluster changes, and is immutable.
+// A clusterBase is the compiled form of an xDS Cluster resource without its
+// endpoints. It is recompiled only when the Cluster resource changes, and is
+// immutable.
 type clusterBase struct {
 	// template is copied for each assignment, and its endpoints, internal
 	// listener, DNS names and original destination are then filled in.
@@ -102,9 +103,9 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	return out
 }
 
-// updateClusterBase returns the cache entry of the named cluster. It recompiles
-// the entry's base from r if the resource has changed or a wait for secrets has
-// ended.
+// updateClusterBase returns the compiler's cache entry for the named cluster.
+// It first recompiles the cluster's settings, excluding endpoints, from the
+// resource r if r has changed or the cluster has stopped waiting for secrets.
 func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledCluster {
 	raw, old := r.Raw, g.clusters[name]
 	if old == nil {
@@ -161,8 +162,9 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
-// compileSharedBase compiles all fields of c except [perClusterFields]. Any
-// error makes the whole cluster fail closed, and requests to it receive a 503.
+// compileSharedBase compiles the settings of the cluster c that many clusters
+// have in common, which are all fields except [perClusterFields]. Any error
+// makes the whole cluster fail closed, and requests to it receive a 503.
 func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.template
@@ -277,8 +279,8 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	}
 }
 
-// buildCluster returns the cluster that results from b and the EDS assignment
-// cla. cla is nil if no assignment has arrived.
+// buildCluster combines the cluster settings b with the endpoints in cla and
+// returns the complete cluster. cla is nil if no EDS assignment has arrived.
 func (b *clusterBase) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder) *compiled.Cluster {
 	c := b.template
 	c.Warm = true

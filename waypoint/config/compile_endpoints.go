@@ -90,7 +90,8 @@ func (l *endpointBuilder) sortByPriority() {
 	})
 }
 
-// newEndpoint converts lb to an endpoint that has no hops yet.
+// newEndpoint converts the xDS endpoint lb in the locality loc to a compiled
+// endpoint. The caller still has to set its connection layers (Hops).
 func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &compiled.Endpoint{
@@ -202,8 +203,9 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 	}
 }
 
-// addForwardedEndpoint computes the hops of an endpoint that is reached through
-// the tunnel forwarder p, and adds the endpoint to the cluster.
+// addForwardedEndpoint adds an endpoint that is reached through an HBONE tunnel
+// to the cluster. p is the internal listener that opens the tunnel, and
+// determines the endpoint's connection layers.
 func (l *endpointBuilder) addForwardedEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {
@@ -224,9 +226,10 @@ func (l *endpointBuilder) addForwardedEndpoint(
 	return nil
 }
 
-// forwardToOriginalDst returns the dialing settings for a cluster, such as
-// encap, whose only endpoint specifies no destination. Its connections go
-// through the forwarder p to the tunnel's own destination.
+// forwardToOriginalDst returns the dialing settings for a cluster whose only
+// endpoint is an internal listener and has no destination address, such as
+// Istio's "encap" cluster. The listener p tunnels each connection to the
+// original destination of the client's request.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
 		h, err := p.computeHops(forwarderContext{

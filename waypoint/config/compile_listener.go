@@ -17,12 +17,13 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// A compiledListener is a compiled Listener with its filter chains. A tunnel
-// forwarder has a forwarder instead of chains.
+// A compiledListener is a compiled xDS Listener with its filter chains. An
+// internal listener that only sends connections into a CONNECT tunnel has a
+// [tunnelForwarder] instead of chains.
 type compiledListener struct {
 	rawChunks          [][]byte // the serialized Listener
 	chains             []*compiledChain
-	chainsWithProblems []*compiledChain // the chains whose hasFaults is true
+	chainsWithProblems []*compiledChain // the chains whose hasProblems is true
 
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener
@@ -94,9 +95,9 @@ type listenerCompiler struct {
 	result, previous *compiledListener
 }
 
-// tryCompileForwarder compiles the listener, which has only the given filter
-// chain, as a tunnel forwarder. It returns false if the listener is not a
-// tunnel forwarder.
+// tryCompileForwarder compiles a listener with a single filter chain as a
+// [tunnelForwarder], an internal listener that sends every connection into a
+// CONNECT tunnel. It returns false if the listener is of another kind.
 func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 	fc, err := decodeChain(chain.message())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {

@@ -9,10 +9,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// TestCompiledFieldsAreRead verifies that the compiled form of each supported
-// xDS field is used. Each struct field that fields.txt names must be read
-// outside package config. A name that follows " + " must also be read outside
-// its own package. An assignment does not count as a read.
+// TestCompiledFieldsAreRead verifies that supported xDS settings are not
+// compiled and then ignored. The field support table, fields.txt, names the Go
+// struct field in which each setting is stored, and that field must be read
+// outside package config. A name that follows " + " in the table must also be
+// read outside its own package. An assignment does not count as a read.
 func TestCompiledFieldsAreRead(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {

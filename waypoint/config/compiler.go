@@ -96,9 +96,10 @@ func (c ResourceChanges) Len() int {
 	return n
 }
 
-// Compile compiles res and returns the Config and its report. It never fails;
-// each part that cannot be compiled fails closed instead. Compile examines
-// every resource to detect changes. [Compiler.CompileChanged] avoids that cost.
+// Compile compiles the xDS resources res, and returns the resulting Config and
+// a report of unsupported settings. It never fails; a listener, filter chain or
+// cluster that cannot be compiled fails closed instead. Compile examines every
+// resource to detect changes. [Compiler.CompileChanged] avoids that cost.
 func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
 	all := ResourceChanges{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),

@@ -39,9 +39,9 @@ type decodedAny struct {
 	Message proto.Message
 }
 
-// An anyDecoder decodes each protobuf Any only once while a filter chain,
-// listener or cluster is compiled, so that the compiler and the field counter
-// see the same messages.
+// An anyDecoder decodes protobuf Any messages and caches the results while one
+// filter chain, listener or cluster is compiled. The compiler and the code that
+// reports unsupported fields therefore see the same decoded messages.
 type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
 	// skippedInFieldCount holds the Anys that the field counter must skip,
@@ -53,7 +53,8 @@ func newAnyDecoder() *anyDecoder {
 	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skippedInFieldCount: map[*anypb.Any]bool{}}
 }
 
-// skipInFieldCount makes the xDS field counter skip the given Any.
+// skipInFieldCount excludes the given Any when the xDS fields in use are
+// counted for the report of unsupported configuration.
 func (d *anyDecoder) skipInFieldCount(a *anypb.Any) { d.skippedInFieldCount[a] = true }
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
@@ -124,8 +125,9 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 // messageNameFromURL returns the message name of a type URL.
 func messageNameFromURL(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// decodeAs decodes the given Any, which must contain a T. If the Any is nil, it
-// returns the argument want, which should be an empty message.
+// decodeAs decodes the given Any and returns its message, which must be of type
+// T. If the Any is nil, it returns the last argument, which should be an empty
+// T.
 func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil

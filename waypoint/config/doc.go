@@ -21,16 +21,16 @@
 //
 // The code follows the structure of the configuration:
 //   - compiler.go compiles listeners and then clusters.
-//   - listener.go compiles a socket listener or an internal listener, with
-//     listenerfilter.go, chainmatcher.go and ipmatcher.go.
+//   - compile_listener.go compiles a socket listener or an internal listener,
+//     with listenerfilter.go, chainmatcher.go and ipmatcher.go.
 //   - filter_chain.go compiles a filter chain and its network filters. HTTP
 //     chains continue in hcm_shared.go, hcm.go and httpfilter.go. Package route
 //     compiles the routes.
-//   - cluster.go compiles a cluster, with breakers_and_outliers.go,
+//   - compile_cluster.go compiles a cluster, with breakers_and_outliers.go,
 //     lbpolicy.go, upstream_http_options.go and transport_socket.go.
-//   - endpoint.go compiles a cluster's endpoints and their hops.
+//   - compile_endpoints.go compiles a cluster's endpoints and their hops.
 //   - tunnel_forwarder.go compiles a tunnel forwarder, with
-//     tunnel_forwarder_hops.go and formatstring.go.
+//     tunnel_forwarder_hops.go and tunnel_format_string.go.
 //
 // Other files apply to all of these stages:
 //   - compile_cache.go records the inputs of each compiled part, so that the
@@ -38,8 +38,8 @@
 //     finds the previous parts of a listener.
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
-//   - fieldusage.go counts the fields that are set, and report.go builds the
-//     [Report].
+//   - xds_field_usage.go counts the fields that are set, and support_report.go
+//     builds the [Report].
 //
 // # Guarantees
 //

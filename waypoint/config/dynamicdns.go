@@ -41,9 +41,9 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 	return nil
 }
 
-// setDynamicDNSHops sets the hops that follow the dial of a dynamic DNS
-// cluster, and its default port. As in Envoy, that port is 443 if the
-// connection uses TLS, and 80 otherwise.
+// setDynamicDNSHops sets the connection layers, such as TLS, that a dynamic DNS
+// cluster adds on top of TCP. It also sets the cluster's default port. As in
+// Envoy, that port is 443 if the connection uses TLS, and 80 otherwise.
 func (b *clusterBase) setDynamicDNSHops() {
 	d := b.template.DynamicDNS
 	d.Hops, d.DefaultPort = b.defaultTransportSocket.hops, 80

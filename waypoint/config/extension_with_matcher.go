@@ -58,8 +58,9 @@ func (c *chainCompiler) compileWithMatcher(
 	return f, nil
 }
 
-// filterTypeEntry returns the value to store in filterTypes for a filter with
-// configuration e.
+// filterTypeEntry returns the string that records the type of an HTTP filter
+// with the configuration e. The compiler stores it in c.filterTypes and uses it
+// to compile the filter's per-route configuration.
 func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {

@@ -30,7 +30,7 @@ type compiledChain struct {
 	raw         []byte
 	inputs      compileInputs // the ECDS and RDS resources it uses
 	result      *compiled.Chain
-	hasProblems bool // see [resourcePartStatus.hasFaults]
+	hasProblems bool // see [resourcePartStatus.hasProblems]
 
 	name             string
 	tls              *compiled.ServerTLS

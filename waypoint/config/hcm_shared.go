@@ -69,8 +69,9 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 }
 
 // compileSharedHCM compiles a serialized http_connection_manager that has no
-// routes. It returns a new chainCompiler that holds the result along with its
-// errors, notes and field usage.
+// routes, so that several filter chains can share the result. It returns a new
+// chainCompiler that holds the compiled manager, its errors and notes, and the
+// counts of the xDS fields that it sets.
 func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 	x := &chainCompiler{
 		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: c.dependencies.resourceGraph},

@@ -131,8 +131,9 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 	}
 }
 
-// recompiledParts returns the names of the parts of b that have different
-// pointers in a.
+// recompiledParts returns the names of the parts of the second configuration,
+// such as filter chains and clusters, that were recompiled instead of being
+// reused from the first. It compares their pointers.
 func recompiledParts(a, b *compiled.Config) []string {
 	var out []string
 	old, now := chainsByName(a), chainsByName(b)

@@ -21,7 +21,7 @@ import (
 type filterRecheckRole uint8
 
 const (
-	// roleGuard is for a filter that can deny a request based on its
+	// roleAccessControl is for a filter that can deny a request based on its
 	// attributes. It is the default, so that a newly implemented filter is
 	// safe.
 	roleAccessControl filterRecheckRole = iota
@@ -107,9 +107,10 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 	return entry
 }
 
-// addToPlan appends the filter to the recheck plan p. It reports whether the
-// filter is a stage of the plan, that is, whether its role is guard or
-// transformer rather than passive.
+// addToPlan adds the filter to p, the list of filters that in-flight requests
+// are compared against after a configuration change. It reports whether the
+// filter is one that can reject or modify requests, as opposed to a passive
+// one.
 func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	if e.policy != nil {
 		p.AddPolicy(e.key, e.policy)
@@ -124,13 +125,14 @@ func (e recheckPlanEntry) addToPlan(p *recheck.FilterPlan) (isStage bool) {
 	return e.role != rolePassive
 }
 
-// addRoutesToRecheckPlan rebuilds the recheck plan of h if routes configure or
-// disable one of its filters. It must run before applyRouteToggles replaces the
-// filters.
+// addRoutesToRecheckPlan updates h.RecheckPlan, which describes the filters for
+// checking in-flight requests after a push, if routes configure or disable one
+// of the filters. It must run before applyRouteToggles replaces the filters.
 //
-// No route is matched after a push, so the per-route configuration of a filter
-// counts as part of the filter's own. An RBAC filter that depends on the route
-// cannot be evaluated again, and counts as a guard.
+// An in-flight request is not routed again after a push, so a filter's
+// per-route configuration counts as part of the filter's own configuration. An
+// RBAC filter that depends on the route cannot be evaluated again, and is
+// treated like any other access control filter.
 func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
 	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
 		return
@@ -152,9 +154,10 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 	}
 }
 
-// recheckKeyWithRoutes extends the key of the named filter with its per-route
-// configuration, and with the conditions under which that applies. Routes that
-// do not mention the filter leave the key unchanged.
+// recheckKeyWithRoutes returns the key that identifies the named filter's
+// configuration, including its per-route settings. It extends the argument key
+// with those settings and with the route conditions under which they apply.
+// Routes that do not mention the filter leave the key unchanged.
 func recheckKeyWithRoutes(
 	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigKey {

@@ -38,8 +38,8 @@ type chainRef struct {
 	chain *compiledChain
 }
 
-// A prefixMatch is one CIDR prefix of an IPMatcher and the port match that it
-// selects.
+// A prefixMatch is one CIDR prefix of an IPMatcher, together with the filter
+// chains for that prefix by destination port.
 type prefixMatch struct {
 	prefix    netip.Prefix
 	exclusive bool
@@ -159,9 +159,10 @@ func buildExactAddressTable(prefixMatches []prefixMatch, fallback *compiled.Port
 	return out
 }
 
-// buildAddressTable builds the address table for prefixMatches. The match of
-// each prefix falls back to the matches of the shorter, non-exclusive prefixes
-// that contain it, and finally to the argument fallback.
+// buildAddressTable builds the table that selects filter chains by destination
+// IP address. If the entry for a prefix selects no chain, the lookup falls back
+// to the shorter, non-exclusive prefixes that contain it, and finally to the
+// argument fallback.
 func buildAddressTable(prefixMatches []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out

@@ -43,15 +43,15 @@ type lastGoodClusterState struct {
 	deadline time.Time
 }
 
-// isExpired reports whether the wait has timed out, so that the newest version
-// becomes active without its secrets.
+// isExpired reports whether the cluster has waited too long for its TLS
+// secrets. Its newest version then becomes active without them.
 func (h *lastGoodClusterState) isExpired() bool {
 	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
 }
 
-// selectClusterVersion returns the version of a cluster to activate. It returns
-// the newest version b, unless b is unsupported or lacks secrets and the
-// cluster's previous version is usable.
+// selectClusterVersion decides which version of a cluster to activate. It
+// normally returns the newest version, b. It keeps the previous version if that
+// one is usable and b is unsupported or is missing TLS secrets.
 func (g *resourceGraph) selectClusterVersion(previous, b *clusterBase) *clusterBase {
 	if previous.template.ConfigErr != nil || g.disableLastGood {
 		return b

@@ -19,8 +19,9 @@ import (
 	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
 )
 
-// requireLastGood verifies that r lists exactly one unapplied part and that it
-// uses its last good version. It returns that part.
+// requireLastGood verifies that the report r lists exactly one resource whose
+// update was not applied, and that the resource keeps serving its last valid
+// version. It returns the report's entry for that resource.
 func requireLastGood(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
 	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].UsesLastGood || r.UnappliedResources[0].Reason == "" {
@@ -132,9 +133,9 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 	}
 }
 
-// TestTunnelWaitsForItsSecret verifies that endpoints behind a tunnel forwarder
-// are updated when the secret of the forwarder's cluster arrives, although no
-// change names them.
+// TestTunnelWaitsForItsSecret verifies that endpoints that are reached through
+// an HBONE tunnel are recompiled when the tunnel's TLS secret arrives, although
+// their own xDS resources did not change.
 func TestTunnelWaitsForItsSecret(t *testing.T) {
 	available := false
 	o := fakeOptions()
@@ -195,8 +196,9 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	})
 }
 
-// lastHopSecrets returns the secrets that the last hop to the first hello5000
-// endpoint needs. It returns nil if that hop is not TLS.
+// lastHopSecrets returns the names of the TLS secrets that the innermost
+// connection layer of the sample cluster's first endpoint needs. It returns nil
+// if that layer is not TLS.
 func lastHopSecrets(p *compiled.Config) []string {
 	hops := p.Clusters[helloPort5000Name].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {

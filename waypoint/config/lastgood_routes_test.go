@@ -87,14 +87,14 @@ func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv
 
 var anyPrincipal = &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 
-// prependFilters returns an edit that inserts fs before a manager's other HTTP
-// filters.
+// prependFilters returns a function that inserts the filters fs before the
+// other HTTP filters of a connection manager.
 func prependFilters(fs ...*hcmv3.HttpFilter) func(*hcmv3.HttpConnectionManager) {
 	return func(m *hcmv3.HttpConnectionManager) { m.HttpFilters = append(fs, m.HttpFilters...) }
 }
 
-// prependRoutes returns an edit that inserts rs before a manager's other
-// routes.
+// prependRoutes returns a function that inserts the routes rs before the other
+// routes of a connection manager.
 func prependRoutes(rs ...*routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(m *hcmv3.HttpConnectionManager) {
 		v := m.GetRouteConfig().GetVirtualHosts()[0]

@@ -129,9 +129,10 @@ func sortByteRanges(b []byte, parts [][2]int) {
 	}
 }
 
-// takeAssignment returns the resource as a [lazyLoadAssignment] for the
-// compiler. The first call takes over the value that a Checker produced, if
-// any. Later calls split the resource again, as with [Resource.takeListener].
+// takeAssignment returns the ClusterLoadAssignment in r with its endpoints
+// split off but not yet decoded. The first call reuses the result that a
+// [Checker] stored during validation, if any. Later calls split the resource
+// again.
 func (r Resource) takeAssignment() (*lazyLoadAssignment, error) {
 	if r.splitAssignment != nil && r.splitAssignment.endpoints != nil {
 		a := *r.splitAssignment
@@ -141,9 +142,9 @@ func (r Resource) takeAssignment() (*lazyLoadAssignment, error) {
 	return splitAssignment(r.Raw)
 }
 
-// checkAssignment validates the ClusterLoadAssignment in raw and records
-// problems in v. If the assignment is large and valid, checkAssignment returns
-// it in split form.
+// checkAssignment validates the serialized ClusterLoadAssignment raw and adds
+// errors to v. If the assignment is large and valid, checkAssignment returns it
+// with its endpoints split off but not decoded, for the compiler to reuse.
 func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyLoadAssignment, error) {
 	if len(raw) >= largeAssignmentBytes {
 		if a, err := splitAssignment(raw); err == nil && c.isValidAssignment(name, a) {

@@ -2,11 +2,11 @@ package config
 
 import "slices"
 
-// A prevVersionIndex finds the parts of a resource's previous version by key:
-// filter chains by name, and IP ranges by their bytes. There may be 10,000
-// parts, and a push usually preserves their order. Each lookup therefore tries
-// the position after the previous hit first, and a map is built only if that
-// fails often.
+// A prevVersionIndex looks up the compiled elements of a listener's previous
+// version, so that they can be reused. Filter chains are found by name, and IP
+// ranges by their serialized bytes. There may be 10,000 elements, and a push
+// usually preserves their order. Each lookup therefore tries the position after
+// the previous hit first, and a map is built only if that fails often.
 type prevVersionIndex[T any] struct {
 	elements      []*T
 	keyOf         func(*T) string
@@ -15,11 +15,13 @@ type prevVersionIndex[T any] struct {
 	positionByKey map[string]int
 }
 
-// maxLinearScans is the number of linear scans of all parts that take about as
-// long as building a map of them.
+// maxLinearScans is the number of linear searches after which a
+// [prevVersionIndex] builds a map. That many searches take about as long as
+// building the map.
 const maxLinearScans = 4
 
-// find returns a part with the given key, or nil if there is none.
+// find returns an element of the previous version that has the given key, or
+// nil if there is none.
 func (e *prevVersionIndex[T]) find(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextPos
@@ -37,8 +39,8 @@ func (e *prevVersionIndex[T]) find(key []byte) *T {
 	return e.elements[at]
 }
 
-// positionsByKey returns a map from each key to the 1-based position of its
-// first part. It builds the map on first use.
+// positionsByKey returns a map from each key to the 1-based position of the
+// first element with that key. It builds the map on first use.
 func (e *prevVersionIndex[T]) positionsByKey() map[string]int {
 	if e.positionByKey == nil {
 		e.positionByKey = make(map[string]int, len(e.elements))

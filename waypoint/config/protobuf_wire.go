@@ -45,8 +45,8 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 	return nil
 }
 
-// A fieldSplitter splits a serialized message in two. It holds the halves of
-// the last message and reuses their memory for the next one.
+// A fieldSplitter divides a serialized protobuf message into selected fields
+// and all other fields. It reuses its two output buffers for each message.
 type fieldSplitter struct{ selectedFields, remainingFields []byte }
 
 // split separates the fields of raw that have the given numbers from the rest,

@@ -28,13 +28,14 @@ type rawChain struct {
 
 func (c *rawChain) message() []byte { return c.wireField[c.tagAndLengthSize:] }
 
-// splitListener decodes a listener except for its filter chains, which it
-// returns in serialized form without copying them. With 10,000 Services, one
-// listener holds 10,000 chains, and a push usually changes only one. Each
-// element of message must contain whole fields.
+// splitListener decodes a serialized listener except for its filter chains,
+// which it returns in serialized form without copying them. With 10,000
+// Services, one listener holds 10,000 chains, and a push usually changes only
+// one. The first argument is the listener as a list of byte slices, each of
+// which must contain whole protobuf fields.
 //
-// old holds the chains of the listener's previous version, if any. An element
-// of message that shares its memory with one of them is reused without being
+// The argument old holds the chains of the listener's previous version, if any.
+// A byte slice that shares its memory with one of them is reused without being
 // read.
 func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []rawChain, error) {
 	l := &listenerv3.Listener{}
@@ -82,8 +83,9 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 	return c, nil
 }
 
-// splitListenerResult is a listener as a Checker has split it. The compiler,
-// and the Checker for the next version, use it to avoid splitting again.
+// A splitListenerResult holds a decoded listener and, separately, its still
+// serialized filter chains. A [Checker] produces it during validation. The
+// compiler and the validation of the next version reuse it.
 type splitListenerResult struct {
 	listener *listenerv3.Listener // without chains; nil once compiled
 	chains   []rawChain

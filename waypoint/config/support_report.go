@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A Report describes how completely a set of xDS resources was applied. It is
-// immutable.
+// A Report lists the settings in a set of xDS resources that are unsupported or
+// were not applied. It is immutable.
 type Report struct {
 	// FieldCountsByClass is the number of fields that are set, by support
 	// class.
@@ -17,7 +17,7 @@ type Report struct {
 	// UnsupportedFields lists the fields that are set but not supported. They
 	// are sorted by class, most severe first, and then by path.
 	UnsupportedFields []UnsupportedField
-	// FailedParts lists the parts that fail closed.
+	// FailClosedResources lists the parts that fail closed.
 	FailClosedResources []FailClosedResource
 	// UnappliedResources lists the parts whose newest version is not fully
 	// active, including those that fail closed.
@@ -69,8 +69,9 @@ type Note struct {
 	Text     string `json:"text"`
 }
 
-// A FieldFinding is an unsupported field in one part of the configuration.
-// [Report.UnsupportedFields] aggregates the findings of all parts.
+// A FieldFinding is one use of an unsupported xDS field, together with the
+// resource and filter chain that set it. [Report.UnsupportedFields] aggregates
+// these by field.
 type FieldFinding struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain
@@ -106,8 +107,8 @@ func (s resourcePartStatus) typeURL() string {
 	return TypeCluster
 }
 
-// hasFaults reports whether the listener, filter chain, cluster or endpoint is
-// not active, or is not applied exactly as configured.
+// hasProblems reports whether the listener, filter chain, cluster or endpoint
+// is not active, or is not applied exactly as configured.
 func (s resourcePartStatus) hasProblems() bool {
 	return s.configErr != nil || s.routeErr != nil || s.lastGoodReason != nil || len(s.notes) > 0 ||
 		slices.ContainsFunc(s.fieldUsage, func(t *fieldUsage) bool {
@@ -117,9 +118,10 @@ func (s resourcePartStatus) hasProblems() bool {
 		})
 }
 
-// visitPartStatuses calls visit with the status of each part of the last
-// compilation, in a deterministic order. If onlyFaulty is true, it skips
-// clusters and chains that have no faults, without examining them.
+// visitPartStatuses calls the function visit with the errors and notes of each
+// listener, filter chain, cluster and endpoint of the last compilation, in a
+// deterministic order. If onlyFaulty is true, it skips the clusters and chains
+// that were applied exactly as configured, without examining them.
 func (c *Compiler) visitPartStatuses(onlyFaulty bool, visit func(resourcePartStatus)) {
 	for _, name := range slices.Sorted(maps.Keys(c.cycles.failedClusters)) {
 		visit(resourcePartStatus{
@@ -211,8 +213,9 @@ func (ch *compiledChain) status(listener string) resourcePartStatus {
 	return s
 }
 
-// Report returns the report for the last compilation. The first call after a
-// compilation examines every part, and the result is cached.
+// Report returns the report of unsupported and unapplied settings for the last
+// compilation. The first call after a compilation examines the whole
+// configuration, and the result is cached.
 func (c *Compiler) Report() *Report {
 	if c.report == nil {
 		c.report = c.buildReport(false)
@@ -220,9 +223,11 @@ func (c *Compiler) Report() *Report {
 	return c.report
 }
 
-// FaultReport is like [Compiler.Report], but omits Counts and inert fields. Its
-// cost is proportional to the number of faults rather than the size of the
-// configuration, so it can be called after every push.
+// FaultReport returns a report of only the configuration problems of the last
+// compilation. Unlike [Compiler.Report], it omits the field counts and the
+// unsupported fields that have no effect. Its cost is proportional to the
+// number of problems rather than the size of the configuration, so it can be
+// called after every push.
 func (c *Compiler) FaultReport() *Report {
 	if c.faultReport == nil {
 		c.faultReport = c.buildReport(true)

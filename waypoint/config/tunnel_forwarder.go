@@ -143,8 +143,9 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 	return nil
 }
 
-// resolveInternalListeners records in listenerTargets how each internal
-// listener handles a connection.
+// resolveInternalListeners determines for each internal listener whether it
+// selects a filter chain or sends connections into a CONNECT tunnel. It stores
+// the results in g.listenerTargets.
 func (g *resourceGraph) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
@@ -191,8 +192,9 @@ func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnel
 	return ls.forwarder
 }
 
-// resolveForwarderCluster looks up the destination cluster of p, and resolves
-// that cluster's endpoint to an address or another forwarder.
+// resolveForwarderCluster looks up the cluster to which the tunneling listener
+// p sends its CONNECT requests. It resolves that cluster's endpoint to an
+// address or to another tunneling listener.
 func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
 	to := &p.cluster
 	res, ok := g.resources.Clusters[to.name]

@@ -69,8 +69,9 @@ type forwarderCluster struct {
 	rawAssignment []byte // the EDS resource with the endpoint
 }
 
-// computeHops returns the hops, outermost first, of a connection that enters
-// the forwarder with context e.
+// computeHops returns the connection layers (TCP, TLS, CONNECT), outermost
+// first, that the tunneling listener p uses to reach an endpoint. e holds the
+// endpoint's address, metadata and filter state.
 func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
@@ -142,8 +143,9 @@ func (p *tunnelForwarder) computeHops(e forwarderContext) ([]compiled.Hop, error
 	}), nil
 }
 
-// hopsToCluster returns the hops that reach the endpoint of the forwarder's
-// cluster. shared is the filter state that is passed upstream.
+// hopsToCluster returns the connection layers (TCP, TLS, CONNECT) of the
+// connection on which the tunneling listener p sends its CONNECT request. The
+// argument shared is the filter state that is passed upstream.
 func (p *tunnelForwarder) hopsToCluster(
 	e forwarderContext, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {

@@ -20,11 +20,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// supportClassCounts holds the number of fields in each support class.
+// fieldSupportCounts counts xDS fields by how the proxy treats them (see
+// [xdsfields.SupportClass]), for example as supported or as a reason to fail
+// closed.
 type fieldSupportCounts [xdsfields.FailClosed + 1]int
 
-// A fieldCounter classifies and counts the fields that are set in xDS messages.
-// It caches the rule of each field. It is not safe for concurrent use.
+// An xdsFieldCounter counts the fields that are set in xDS messages, by whether
+// the proxy supports them. It caches each field's entry from the field support
+// table, fields.txt. It is not safe for concurrent use.
 type xdsFieldCounter struct {
 	table *xdsfields.Table
 	// rulesByField and rulesByPath cache the rules looked up so far, including
@@ -43,25 +46,25 @@ func newFieldCounter() *xdsFieldCounter {
 	}
 }
 
-// A fieldUsage summarizes the fields that are set in one part of the
-// configuration. It is immutable.
+// A fieldUsage summarizes which xDS fields are set in one listener, filter
+// chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
 type fieldUsage struct {
 	counts fieldSupportCounts
 	// unsupported lists the fields that are set but not supported.
 	unsupported []unsupportedFieldUse
 }
 
-// A unsupportedFieldUse records how often an unsupported field is set, and one
-// of its values.
+// An unsupportedFieldUse records how often an unsupported xDS field is set, and
+// one example of its values.
 type unsupportedFieldUse struct {
 	*xdsfields.Rule
 	count        int
 	exampleValue string
 }
 
-// failClosedError returns an error that lists the fields in ts that make their
-// resource fail closed, or nil if there are none. It omits fields whose rule is
-// enforced by other code, such as the route compiler.
+// failClosedError returns an error that lists the unsupported xDS fields in ts
+// that cannot safely be ignored, or nil if there are none. It omits fields for
+// which other code, such as the route compiler, already fails closed.
 func failClosedError(ts ...*fieldUsage) error {
 	var errs []error
 	for _, t := range ts {
@@ -76,7 +79,8 @@ func failClosedError(ts ...*fieldUsage) error {
 	return errors.Join(errs...)
 }
 
-// sumFieldUsage returns the combined field usage of several parts.
+// sumFieldUsage adds up the xDS field counts in ts and merges their lists of
+// unsupported fields.
 func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
 	out := &fieldUsage{}
 	found := map[*xdsfields.Rule]int{}
@@ -96,8 +100,8 @@ func sumFieldUsage(ts []*fieldUsage) *fieldUsage {
 	return out
 }
 
-// countFields returns the usage of the fields that are set in ms. It reuses the
-// extensions that d has already decoded.
+// countFields counts the xDS fields that are set in the messages ms, and lists
+// the unsupported ones. It reuses the Any messages that d has already decoded.
 func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsage {
 	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*unsupportedFieldUse{}}
 	for _, m := range ms {
@@ -119,7 +123,7 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *field
 	return t
 }
 
-// A fieldWalker holds the state of one [fieldCounter.countFields] call.
+// A xdsFieldWalker holds the state of one [fieldCounter.countFields] call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
 	decoder     *anyDecoder
@@ -140,7 +144,8 @@ func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 	f.count++
 }
 
-// ruleForField returns the fields.txt rule for fd.
+// ruleForField returns the entry of the field support table, fields.txt, that
+// specifies how the proxy treats the xDS field fd.
 func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
 	r := c.rulesByField[fd]
 	if r == nil {
@@ -248,11 +253,12 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 	w.walkMessage(e.Message.ProtoReflect())
 }
 
-// perConnectionVariant is the value that fields.txt uses for a header list in
-// which some value differs for each connection.
+// perConnectionRuleLabel is the label under which the field support table,
+// fields.txt, lists a header list that has a value that differs for each
+// connection.
 const perConnectionRuleLabel = "(per connection)"
 
-// repeatedFieldVariant returns the label, such as "(per connection)", that
+// repeatedFieldRuleLabel returns the label, such as "(per connection)", that
 // selects a special rule in the field support table (fields.txt) for a repeated
 // field of m. It returns "" if the field's default rule applies.
 func repeatedFieldRuleLabel(m proto.Message) string {

@@ -29,8 +29,8 @@ func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDes
 	return d.(protoreflect.MessageDescriptor)
 }
 
-// TestFieldTableNamesExistingFields verifies that every field and enum value in
-// fields.txt exists.
+// TestFieldTableNamesExistingFields verifies that every xDS field and enum
+// value in the field support table, fields.txt, exists in the protobuf API.
 func TestFieldTableNamesExistingFields(t *testing.T) {
 	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
@@ -55,9 +55,10 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 	}
 }
 
-// TestFieldTableCoversReachableMessages verifies that fields.txt has a section
-// for every message that a supported field contains, because nested messages
-// are classified field by field.
+// TestFieldTableCoversReachableMessages verifies that the xDS field support
+// table, fields.txt, has a section for every message type that a supported
+// field contains. The fields of nested messages are classified individually
+// too.
 func TestFieldTableCoversReachableMessages(t *testing.T) {
 	tab := xdsfields.Load()
 	for message := range tab.ListedMessages {

@@ -33,8 +33,8 @@ func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "application responded with an error", out
 }
 
-// LogApplicationResponse logs that the status of c.Record came from the
-// application. It does nothing on a nil Log.
+// LogApplicationResponse logs that the HTTP status of the request in c came
+// from the application and not from the proxy. It does nothing on a nil Log.
 func (l *Log) LogApplicationResponse(c *FailureCase) {
 	if l == nil {
 		return
@@ -50,8 +50,9 @@ func (l *Log) LogApplicationResponse(c *FailureCase) {
 	}
 }
 
-// ApplicationResponses returns the counts of [Log.LogApplicationResponse] by
-// status and route, the latest first.
+// ApplicationResponses returns how many responses [Log.LogApplicationResponse]
+// has attributed to applications, grouped by status and route, with the most
+// recent group first.
 func (l *Log) ApplicationResponses() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.events.Summaries() {

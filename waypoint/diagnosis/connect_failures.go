@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 )
 
-// diagnoseConnectFailure refines the cause in f when no connection to the
-// endpoint could be established.
+// diagnoseConnectFailure determines why no connection to the endpoint could be
+// established, and stores the more specific cause in f.
 func (c *FailureCase) diagnoseConnectFailure(f *failures.Failure) {
 	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
 	if !ok {
@@ -44,8 +44,8 @@ func (c *FailureCase) diagnoseConnectFailure(f *failures.Failure) {
 }
 
 // endpointTransport reports whether the endpoint is reached through its
-// ztunnel, and whether the last hop uses TLS. If it does not, a TLS failure
-// came from the ztunnel.
+// ztunnel, and whether the proxy uses TLS to the endpoint itself. If it does
+// not, any TLS failure must have come from the ztunnel.
 func (c *FailureCase) endpointTransport() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false

@@ -64,8 +64,9 @@ type FailureCase struct {
 	Listener  *compiled.InternalListener
 }
 
-// Failure diagnoses the case and returns a description of the failure. It may
-// refine the cause, using the configuration and the state of the endpoints.
+// Failure determines why the request or TCP session failed and returns a
+// description. It uses the configuration and the state of the endpoints, and
+// may return a more specific cause than c.Cause.
 func (c *FailureCase) Failure() *failures.Failure {
 	r := c.Record
 	f := &failures.Failure{
@@ -226,8 +227,8 @@ func (c *FailureCase) fillEndpoint(f *failures.Failure) {
 	}
 }
 
-// The names of the connection pool limits in a DestinationRule, for use in
-// [FailureCase.Setting].
+// These are the names of the connection pool limits in a DestinationRule, for
+// use in [FailureCase.LimitSettingName].
 const (
 	MaxRequestsSetting    = "connectionPool.http.http2MaxRequests"
 	MaxPendingSetting     = "connectionPool.http.http1MaxPendingRequests"

@@ -25,8 +25,8 @@ type Log struct {
 	countsByCause [failures.NumCauses]atomic.Uint64
 }
 
-// A FailureCount is the number of failures in one group so far, together with a
-// recent example.
+// A FailureCount is the number of failures so far that share one cause, reason
+// and destination, together with a recent example.
 type FailureCount struct {
 	LogEntry
 	// GroupID distinguishes groups that have the same cause and route but

@@ -49,13 +49,15 @@ func kubeObjectForRoute(r *route.Route) failures.Object {
 	return failures.Object{Kind: "HTTPRoute", Name: name, Namespace: namespace}
 }
 
-// maxRulesListed limits how many non-matching rules are collected, because a
-// client can request a missing path as often as it likes. It is one more than a
-// message lists, so that the message can indicate that there are more.
+// maxRulesListed limits how many route rules are collected to explain why a
+// request matched no route. The limit is needed because a client can request a
+// missing path as often as it likes. It is one more than a log message lists,
+// so that the message can indicate that there are more.
 const maxRulesListed = 6
 
-// diagnoseNoRoute describes, for a request that matches no route, the rule that
-// matches only its path or else the rules that exist for its host.
+// diagnoseNoRoute explains in f why a request matched no route. If a route rule
+// matches the request's path but not its other conditions, it names that rule.
+// Otherwise it lists the rules that exist for the request's host.
 func (c *FailureCase) diagnoseNoRoute(f *failures.Failure) {
 	if c.Routes == nil || c.Request == nil {
 		return

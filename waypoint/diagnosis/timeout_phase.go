@@ -17,9 +17,10 @@ const (
 	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
-// diagnoseSlowPhase sets f.Phase if a request that timed out spent most of its
-// time before the endpoint had received the whole request. If the client
-// disconnected, the phase also determines the failure cause.
+// diagnoseSlowPhase determines where a request that timed out spent most of its
+// time. If that was before the endpoint had received the whole request, it
+// stores the slow phase in f.Phase. If the client disconnected, the phase also
+// determines the failure cause.
 func (c *FailureCase) diagnoseSlowPhase(f *failures.Failure) {
 	r := c.Record
 	if f.Session || f.Begun {

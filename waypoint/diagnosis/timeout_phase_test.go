@@ -8,8 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// TestTimeoutIsAttributedToSlowestPhase checks requests that the client
-// abandons after one second.
+// TestTimeoutIsAttributedToSlowestPhase verifies that the diagnosis names the
+// phase in which a request spent most of its time. The client abandons each
+// request after one second.
 func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 	at := func(ms time.Duration) telemetry.RelativeTime { return telemetry.At(ms * time.Millisecond) }
 	for _, tt := range []struct {

@@ -46,9 +46,9 @@ type EventKey struct {
 	ReasonHash uint64 // from [HashReason]; 0 if unused
 }
 
-// An Event is an example of one kind of event (see [EventKey]) that can be
-// logged later. It must own its strings and not refer to the memory of a
-// request.
+// An Event is one occurrence, such as a failed or denied request, that is kept
+// so that it can be logged later. It must own its strings and not refer to the
+// memory of a request.
 type Event interface {
 	// LogLine returns the level, message and attributes of the event's log
 	// line.
@@ -107,9 +107,10 @@ func New(log *slog.Logger) *Log {
 	}
 }
 
-// CountEvent counts one event with the key k. If the next log line for k still
-// needs an example event, CountEvent returns the key's Counter, and the caller
-// must pass the event to [Counter.SetExample]. Otherwise it returns nil.
+// CountEvent counts one occurrence of the kind of event that k identifies. Each
+// log line shows one example occurrence. If the next line for k has no example
+// yet, CountEvent returns the Counter for k, and the caller must pass the event
+// to [Counter.SetExample]. Otherwise it returns nil.
 func (l *Log) CountEvent(k EventKey) *Counter {
 	now := time.Now()
 	l.mu.Lock()

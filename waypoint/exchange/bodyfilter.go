@@ -149,13 +149,13 @@ func (p *bodyFilterChain) filterBuffered() error {
 // filter reads with ReadBody.
 const initialBodyBufferSize = 4 << 10
 
-// errNoMemory means that the memory budget that all exchanges share for bodies
-// is exhausted.
+// errNoMemory means that a body cannot be buffered, because the memory that all
+// requests share for buffered bodies is used up.
 var errNoMemory = filter.ErrNoMemory
 
-// readAhead reads the body until limit bytes are buffered or the body is
-// complete. It calls the function received with the result of each Read, before
-// the filters change the data.
+// readAhead reads and buffers the body until limit bytes are buffered or the
+// body is complete. After each Read, it passes the byte count and error to the
+// callback in its last argument, before the filters change the data.
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
 ) error {
@@ -214,8 +214,8 @@ func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 	return p.buffered[:min(len(p.buffered), limit)], p.complete && len(p.buffered) <= limit
 }
 
-// release clears p and releases its reservation. It keeps a small buffer for
-// the next message.
+// release clears p for the next message and returns its reserved memory to the
+// shared budget. It keeps a small buffer for reuse.
 func (p *bodyFilterChain) release(budget *h2.Budget) {
 	p.releaseBudget(budget)
 	clear(p.filters)

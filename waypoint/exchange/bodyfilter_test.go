@@ -31,8 +31,9 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 	}
 }
 
-// TestReadAheadBufferAccounting verifies that the buffer doubles in size, that
-// twice its size is reserved, and that the reservation is released.
+// TestReadAheadBufferAccounting verifies the memory accounting for a body that
+// a filter reads in advance. The buffer grows by doubling, twice its size is
+// reserved from the memory budget, and the reservation is released at the end.
 func TestReadAheadBufferAccounting(t *testing.T) {
 	var p bodyFilterChain
 	budget := h2.NewBudget(1 << 20)
@@ -82,9 +83,9 @@ func (copyOnWriteUppercaseFilter) Data(p []byte, _ *header.Fields) ([]byte, erro
 	return p, nil
 }
 
-// TestTakenBodyByteByByte verifies that a filter that takes a body receives the
-// buffered part and then the rest, after the earlier body filters, even if it
-// reads one byte at a time.
+// TestTakenBodyByteByByte verifies that a filter that calls TakeBody receives
+// the already buffered part of the body and then the rest, even if it reads one
+// byte at a time. The earlier body filters must have processed the data.
 func TestTakenBodyByteByByte(t *testing.T) {
 	e := newExchangeWithBody("hello")
 	e.AddBodyFilter(bodySuffixFilter{})
@@ -110,8 +111,9 @@ func TestTakenBodyByteByByte(t *testing.T) {
 	}
 }
 
-// TestTakenBodyCloseAbortsPeerOnce verifies that closing a taken body aborts
-// the peer's stream once, unless the body is complete or has failed.
+// TestTakenBodyCloseAbortsPeerOnce verifies that closing the body source
+// returned by TakeBody aborts the sender's stream exactly once, unless the body
+// is complete or has failed.
 func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		passage bodyFilterChain

@@ -9,9 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// detectClientAddress runs the connection manager's address detectors and
-// returns the first address that one of them finds. The address is invalid if
-// none does. rejectStatus is not 0 if a detector rejects the request.
+// detectClientAddress determines the client's IP address with the connection
+// manager's original_ip_detection_extensions, and returns the first address
+// that one of them finds. The address is invalid if none does. rejectStatus is
+// not 0 if an extension rejects the request.
 func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
 	for i := range e.http.AddressDetectors {

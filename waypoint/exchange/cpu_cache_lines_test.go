@@ -13,8 +13,9 @@ import (
 // cacheLineSize is the size of a CPU cache line in bytes.
 const cacheLineSize = 64
 
-// A cacheLineCounter is an access log that records which cache lines of an
-// exchange are non-zero when its request is logged.
+// A cacheLineCounter measures how many CPU cache lines a request uses. It is
+// installed as an access log, and records which cache lines of the request's
+// exchange struct are non-zero when the request is logged.
 type cacheLineCounter struct{ usedLines []int }
 
 func (l *cacheLineCounter) Log(r *telemetry.Record) {

@@ -50,8 +50,8 @@ func (env *Env) isDraining(c *Connection) bool {
 }
 
 // ErrParked is returned by [Env.ServeConn] when an idle connection has released
-// its goroutine. The connection stays open, and is served on a new goroutine
-// when the client sends data.
+// its goroutine to save memory. The connection stays open, and is served on a
+// new goroutine when the client sends data.
 var ErrParked = errors.New("parked")
 
 // A parkableConn is a connection that can release its goroutine while it is
@@ -63,8 +63,9 @@ type parkableConn interface {
 	CloseIdle(after time.Duration)
 }
 
-// ServeConn serves HTTP requests on c until the connection ends. It returns
-// [ErrParked] if the connection is parked instead.
+// ServeConn serves HTTP requests on c until the connection ends. If the
+// connection becomes idle and releases its goroutine, ServeConn returns
+// [ErrParked] early, and the connection stays open.
 func (env *Env) ServeConn(c *Connection) error {
 	chain := c.ChainResolver.ForNewRequest()
 	if chain == nil || chain.HTTP == nil {
@@ -95,8 +96,9 @@ func (env *Env) ServeConn(c *Connection) error {
 	return env.serveHTTP1(c, o, used)
 }
 
-// serveHTTP1 serves an HTTP/1.1 connection that is new or is resuming after
-// being parked.
+// serveHTTP1 serves requests on an HTTP/1.1 connection. The connection is
+// either new or was idle and had released its goroutine. The last argument
+// holds its request count and expiry time so far.
 func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
 	l.env, l.c, l.connUsage = env, c, used
@@ -131,8 +133,9 @@ func (l *http1Loop) release() {
 	http1LoopPool.Put(l)
 }
 
-// run serves requests until the connection ends or is parked. After parking, l
-// may already belong to another goroutine.
+// run serves requests until the connection ends, or until it becomes idle and
+// releases its goroutine. In the latter case, l may already belong to another
+// goroutine when run returns.
 func (l *http1Loop) run() error {
 	for {
 		if l.parkable != nil && l.awaitRequest() {
@@ -147,7 +150,8 @@ func (l *http1Loop) run() error {
 }
 
 // awaitRequest waits for the headers of the next request while holding almost
-// no memory. It reports whether the connection was parked.
+// no memory. It reports whether the idle connection was parked instead, which
+// means that it resumes on a new goroutine when data arrives.
 func (l *http1Loop) awaitRequest() (parked bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
@@ -236,8 +240,9 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 }
 
 // ServeStream serves one request on a stream of a connection that the caller
-// manages, such as a CONNECT request on the HBONE port. The argument chain is
-// the filter chain that the resolver chains returned for the request.
+// manages, such as a CONNECT request on the HBONE port. The request uses the
+// given filter chain, which the caller must have obtained from the
+// ChainResolver in the last argument.
 //
 // Filters work on a copy of info, so concurrent streams may share it.
 // info.State must not be modified.

@@ -104,8 +104,9 @@ func (e *exchange) checkRedirectLoop(status int) {
 	}
 }
 
-// exceededLimit returns the duration of the timeout that expired and the name
-// of its setting. For a connection pool limit, it returns only the name.
+// exceededLimit returns the value and the setting name of the timeout that made
+// the request fail. If a connection pool limit made it fail, it returns only
+// the setting name.
 func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// simpleFilters maps the names that scenarios use to the test filters without
-// an argument.
+// simpleFilters holds the test filters that have no argument, under the names
+// by which test scripts refer to them.
 var simpleFilters = map[string]filter.HTTP{
 	"upper":        upperCaseFilter{},           // converts bodies to upper case
 	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
@@ -34,8 +34,8 @@ var simpleFilters = map[string]filter.HTTP{
 	"detours": bodyDelayingFilter{},
 }
 
-// filterFactories maps the names that scenarios use to constructors of the test
-// filters that accept an argument.
+// filterFactories holds the constructors of the test filters that have an
+// argument, under the names by which test scripts refer to them.
 var filterFactories = map[string]func(string) filter.HTTP{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.
@@ -155,8 +155,9 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"panics": func(v string) filter.HTTP { return panickingFilter{triggerText: v} },
 }
 
-// A replyObserver adds a header to the local replies of requests that did not
-// reach it, or replaces those replies.
+// A localReplyObserverFilter is a test filter that acts on local replies to
+// requests that ended before they reached it. It adds a header to the reply, or
+// replaces the reply.
 type localReplyObserverFilter struct{ replacesReply bool }
 
 func (localReplyObserverFilter) Name() string                           { return "test" }

@@ -23,10 +23,10 @@ type detachedBody struct {
 	replacement filter.BodySource
 }
 
-// A takenBodySource is the [filter.BodySource] that TakeBody returns. It yields
-// the body after the body filters that were added earlier. The filter reads it
-// on any goroutine. Once Close has returned, it no longer accesses the
-// exchange.
+// A takenBodySource is the [filter.BodySource] that TakeBody returns to a
+// filter. Reading it yields the message body as processed by the body filters
+// that were added earlier. The filter may read it on any goroutine. Once Close
+// has returned, it no longer accesses the request's state.
 type takenBodySource struct {
 	src       filter.BodySource // nil if the whole body is buffered
 	onRead    func()            // called after each read from src

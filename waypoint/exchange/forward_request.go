@@ -252,9 +252,10 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 }
 
-// runAttempt makes one upstream attempt. It picks an endpoint, leases a stream,
-// sends the request and waits for the response headers. It returns nil if it
-// has forwarded a response to the client, even if only in part.
+// runAttempt makes one upstream attempt. It picks an endpoint, gets a stream
+// from the connection pool, sends the request and waits for the response
+// headers. It returns nil if it has forwarded a response to the client, even if
+// only in part.
 func (e *exchange) runAttempt(pick *cluster.PickContext) *attemptFailure {
 	host, f := e.pickHost(pick)
 	if f != nil {

@@ -217,8 +217,8 @@ func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 	return !p.complete
 }
 
-// filterResponseChunk records a chunk of the response body, passes it through
-// the body filters, and returns the bytes to send to the client.
+// filterResponseChunk counts a chunk of the response body for telemetry, passes
+// it through the body filters, and returns the bytes to send to the client.
 func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 	if e.rec.Timing.UpstreamFirstBody == 0 {
 		e.rec.Timing.UpstreamFirstBody = telemetry.At(e.elapsed())

@@ -49,8 +49,8 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 //	route JSON            fields of the route's action
 //	answers JSON          fields of the route, instead of an action
 //	host JSON             fields of the virtual host
-//	chain NAME [VALUE]    a connection manager setting; see scenarioSettings
-//	cluster NAME [VALUE]  a cluster setting; see scenarioSettings
+//	chain NAME [VALUE]    a connection manager setting; see scriptSettings
+//	cluster NAME [VALUE]  a cluster setting; see scriptSettings
 //	filter NAME [VALUE]   a filter of the chain; see simpleFilters
 //	shows NAME …          additional headers to print in "<" lines
 //	> METHOD PATH [NAME:VALUE …] [BODY]
@@ -101,7 +101,9 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 	}
 }
 
-// runScenario runs one section, and returns it with the actual result lines.
+// runHTTP1Script runs one section of an HTTP/1.1 test script. It returns the
+// section's text with the expected responses and log entries replaced by the
+// actual ones.
 func runHTTP1Script(t *testing.T, section string) string {
 	w := newTestEnv(t)
 	var out strings.Builder
@@ -164,8 +166,8 @@ func testFilterByName(words string) compiled.Filter {
 	return compiled.NewFilter(filterFactories[name](value))
 }
 
-// compileConfiguredRoute compiles the route and virtual host that configure has
-// collected.
+// compileConfiguredRoute compiles the route and virtual host that the
+// configuration lines of the test script have specified.
 func (w *testEnv) compileConfiguredRoute() {
 	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.actionJSON+`}`), w.virtualHostJSON)
 }
@@ -345,8 +347,9 @@ func abbreviateTrailingRepeat(s string) string {
 // mirrorAddress is the address of the endpoint of mirror cluster "m".
 const mirrorAddress = "10.0.0.2:80"
 
-// sendRequests sends requests on one connection, and returns the responses, log
-// entries and mirrored requests in script form.
+// sendRequests sends the given requests on one connection. It returns the
+// responses, log entries and mirrored requests as lines in the format of the
+// test scripts (see [TestScenarios]).
 func (w *testEnv) sendRequests(requests []string) string {
 	var out strings.Builder
 	w.withClientConn(func(client net.Conn) {

@@ -39,9 +39,10 @@ type recheckState struct {
 	drainTimer   recheck.DrainTimer
 }
 
-// Recheck applies the active configuration to all requests that have an
-// upstream stream. Other requests recheck themselves before their next attempt.
-// Recheck does not wait for the network.
+// Recheck checks all in-flight requests that have an upstream stream against
+// the active configuration, and resets or drains those that it no longer
+// allows. Other requests perform this check themselves before their next
+// attempt. Recheck does not wait for the network.
 func (env *Env) Recheck() {
 	for _, e := range env.exchangePool.liveExchanges() {
 		if generation, chains := e.identifyCurrentRequest(); chains != nil {
@@ -51,9 +52,10 @@ func (env *Env) Recheck() {
 	}
 }
 
-// identifyCurrentRequest returns the generation number and the chain resolver
-// of the request that is currently using the pooled exchange e. The resolver is
-// nil if no request with an upstream stream is using e.
+// identifyCurrentRequest identifies the request that is currently using the
+// pooled struct e. It returns the request's sequence number within e (its
+// generation) and the resolver for its filter chain. The resolver is nil if no
+// request with an upstream stream is using e.
 func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -66,22 +68,23 @@ func (e *exchange) identifyCurrentRequest() (generation uint64, chains ChainReso
 	return d.generation, e.chainResolver
 }
 
-// recheckBeforeAttempt applies a push that happened while the request had no
-// upstream stream. It returns the end reason if the request must not be sent,
-// and nil otherwise.
+// recheckBeforeAttempt checks the request against a new filter chain that was
+// pushed while the request had no upstream stream. It returns the reason for
+// ending the request if the request must not be sent, and nil otherwise.
 func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
 	generation, _ := e.identifyCurrentRequest()
 	e.recheck(generation, chain, tunnel, e.wasSentUpstream())
 	return e.expiredReason()
 }
 
-// wasSent reports whether an attempt has sent the request upstream.
+// wasSentUpstream reports whether an attempt has sent the request upstream.
 func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent > 0 }
 
-// recheck checks the in-flight request with the given generation number against
-// a new filter chain, and applies the result. The argument tunnel is the
-// recheck result for the tunnel that carries the request. The argument sent is
-// true if the upstream may have received the request.
+// recheck checks an in-flight request against a new filter chain, and then lets
+// it continue, drains it or resets it. The argument generation identifies the
+// request, because e may have been reused for another one. The argument tunnel
+// is the result of the same check for the tunnel that carries the request. The
+// argument sent is true if the upstream may have received the request.
 func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -110,8 +113,9 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 	d.mu.Unlock()
 }
 
-// recheckResultLocked compares the given filter chain with the chain that
-// admitted the request, and returns the effect on the request.
+// recheckResultLocked decides whether an in-flight request may continue under a
+// new filter chain, must be drained or must be reset. It compares the new chain
+// with the chain that the request originally passed.
 func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Result{Action: recheck.Drain}
@@ -127,8 +131,9 @@ func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
 	return e.result
 }
 
-// recordConfigChange records why a push ended the request. It returns the
-// denial, or nil if no policy denied the request.
+// recordConfigChange stores in the telemetry record that a configuration change
+// ended the request. It returns the policy's denial, or nil if no policy denied
+// the request.
 func (e *exchange) recordConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
@@ -186,8 +191,10 @@ func (e *exchange) tunnelAdmission() *TunnelAdmission {
 	return a
 }
 
-// Recheck compares the HTTP filters of h with those that admitted the CONNECT
-// request.
+// Recheck decides whether an open tunnel may continue after a configuration
+// change, must be drained or must be reset. It compares the HTTP filters of the
+// new connection manager h with the filters that the tunnel's CONNECT request
+// originally passed.
 func (a *TunnelAdmission) Recheck(h *compiled.HTTPManager) recheck.Result {
 	return recheck.CheckRequest(a.httpFilterPlan, h.RecheckPlan, a.requestSnapshots,
 		recheck.FixedAttributes{Conn: a.Conn})

@@ -15,10 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// addFilter appends the test filter that spec describes to the connection
-// manager h and to its recheck plan. "policy NAME:VALUE" denies requests with
-// that header. In the plan, "limits" and "sleeps" have the passive role, and
-// all other filters have the guard role.
+// addFilter appends the test filter that the string spec describes to the
+// connection manager h and to h.RecheckPlan. "policy NAME:VALUE" denies
+// requests with that header. The plan lists the filters "limits" and "sleeps"
+// as passive, and all others as access control filters.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
 		h.RecheckPlan = new(recheck.FilterPlan)
@@ -83,9 +83,10 @@ func (s stubStream) Reset(code message.ResetCode) {
 	}
 }
 
-// TestRecheckAffectsOnlyThePinnedRequest verifies that a recheck does not reset
-// the wrong request. Exchanges are pooled, so by the time a recheck reaches one
-// it may hold another request.
+// TestRecheckAffectsOnlyThePinnedRequest verifies that checking in-flight
+// requests after a configuration change does not reset the wrong request.
+// Request structs are pooled, so by the time the check reaches one it may hold
+// another request.
 func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 	for _, c := range []struct {
 		name        string

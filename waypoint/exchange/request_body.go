@@ -292,9 +292,9 @@ func (b *requestBody) mayFitRetryBuffer() bool {
 	return err != nil || n <= uint64(b.retryBufferLimit()) // The limit is positive.
 }
 
-// readChunk waits for the next chunk of the body. While it waits for a slow
-// client it holds only a small buffer, or none if the downstream stream
-// supports blocks.
+// readChunk waits for the next chunk of the request body and returns it. While
+// it waits for a slow client it holds only a small buffer. It holds none if the
+// downstream stream can hand over its own buffers.
 func (b *requestBody) readChunk() (message.Chunk, error) {
 	if b.hasReplacement() {
 		return message.ReadChunk(b.detached.replacement.Read, maxFilterChunkBytes)
@@ -368,9 +368,9 @@ func (b *requestBody) recordReadError(err error) {
 	}
 }
 
-// isPartiallyRead reports whether the client is still sending a body that has
-// been read in part and whose remainder is not needed. In that case Envoy
-// closes an HTTP/1.1 connection after the response.
+// isPartiallyRead reports whether the proxy has read only part of the request
+// body and does not need the rest, which the client is still sending. In that
+// case Envoy closes an HTTP/1.1 connection after the response.
 func (b *requestBody) isPartiallyRead() bool {
 	switch {
 	case b.none:

@@ -51,8 +51,9 @@ func newExchangeWithBody(body string) *exchange {
 	return e
 }
 
-// sendBody sends the request body of e to a recording stream. It returns the
-// recording and reports whether the pump was started.
+// sendBody sends the request body of e to a fake upstream stream. It returns
+// the data and calls that the stream received, and reports whether a separate
+// goroutine was started to copy the body.
 func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
 	up := &recordingStream{}
@@ -65,9 +66,10 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
 }
 
-// TestCompleteBodyUsesPumpOnlyIfLarge verifies that a complete body within
-// replayLimitBytes is sent together with the headers and can be replayed. A
-// larger body is sent once by the pump, and its memory is then released.
+// TestCompleteBodyUsesPumpOnlyIfLarge verifies that a fully received body
+// within replayLimitBytes is sent together with the headers and can be resent
+// for a retry. A larger body is sent once by a separate goroutine (the pump),
+// and its memory is then released.
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{

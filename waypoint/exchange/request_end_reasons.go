@@ -79,7 +79,8 @@ var (
 	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout,
 		"a timeout set by an extension", classTimeout|classStreamLevel, 0)
 
-	// configChanged means that a push ended the request. See recheck.go.
+	// configChanged means that a push ended the request. See
+	// inflight_recheck.go.
 	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
 		recheck.DrainSettingName, 0, 0)
 
@@ -192,8 +193,9 @@ func (k *endReason) reply() filter.Reply {
 	return a
 }
 
-// replyWithReason is like reply, but sets the explanation for the failure log
-// to reason.
+// replyWithReason returns the local reply for a request that ends for the
+// reason k. The argument reason replaces the default explanation in the failure
+// log.
 func (k *endReason) replyWithReason(reason string) filter.Reply {
 	r := k.reply()
 	r.Reason = reason
@@ -281,12 +283,11 @@ type attemptFailure struct {
 	poolLimitSetting     string        // the connection pool limit that was hit
 }
 
-// waitForRetry reports whether another attempt follows the failure f. If so, it
-// first waits for the retry policy's backoff.
+// waitForRetry decides whether to retry after the failed attempt f. If so, it
+// waits for the retry policy's backoff and returns true.
 //
 // In two cases the request is sent again once without counting as a retry,
 // which Envoy does not do:
-//
 //   - The backend closed a keep-alive connection while the request was in
 //     transit (RFC 9112, 9.3.1), the method is idempotent, and no byte of a
 //     response arrived. Envoy responds with 503.
@@ -335,8 +336,9 @@ func (e *exchange) acquireRetrySlot() bool {
 	return false
 }
 
-// shouldRetryResponse reports whether the upstream response h is retried. If
-// so, it has acquired a retry slot.
+// shouldRetryResponse reports whether the request should be retried after the
+// upstream response h. If it returns true, the retry has already been counted
+// against the cluster's circuit breaker.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.retry
 	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&

@@ -16,9 +16,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// An exchange serves one request at a time and is then returned to a pool. The
-// fields that every request uses are declared first, to minimize the number of
-// cache lines that are loaded.
+// An exchange holds the state of one HTTP request and its response. It is
+// returned to a pool when the request ends. The fields that every request uses
+// are declared first, to minimize the number of CPU cache lines that are
+// loaded.
 type exchange struct {
 	requestState
 
@@ -120,11 +121,11 @@ func newExchange() *exchange {
 	return e
 }
 
-// serveRequest serves one request on the downstream stream down. The caller
-// remains responsible for the connection. The argument chain is the filter
-// chain that the resolver chains returned for the request; the resolver may be
-// nil. If the argument shared is true, other streams also use conn, so filters
-// get a copy of it.
+// serveRequest serves one request on the downstream stream down, using the
+// given filter chain. The caller remains responsible for the connection. The
+// last argument is the ChainResolver that returned the chain, and may be nil.
+// If the argument shared is true, other streams also use conn, so filters get a
+// copy of it.
 func (env *Env) serveRequest(
 	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
 ) {
@@ -292,8 +293,8 @@ func (e *exchange) runLocalReplyObservers() bool {
 func (e *exchange) isRoutable() bool { return e.filtersRun > 0 || e.routed }
 
 // release resets e and returns it to the pool. By then no other goroutine may
-// refer to e: the timers have been stopped, the pump has exited, and release
-// unregisters the reset callback.
+// refer to e: the timers have been stopped, the goroutine that copies the
+// request body has exited, and release unregisters the reset callback.
 func (e *exchange) release() {
 	env := e.env
 	e.releaseFilterResources()
@@ -312,8 +313,9 @@ func (e *exchange) release() {
 	env.exchangePool.free.Put(e)
 }
 
-// reset prepares s for the next request. No recheck can reach it any more,
-// because the request has no upstream stream.
+// reset clears s so that the next request can use it. A concurrent check after
+// a configuration push cannot access s any more, because such checks visit only
+// requests that have an upstream stream.
 func (s *recheckState) reset() {
 	s.requestSnapshots.Reset()
 	if s.responseStarted.Load() {

@@ -41,9 +41,10 @@ func (b *requestBody) discardBuffer() {
 	b.releaseBudget(b.e.env.MemoryBudget)
 }
 
-// releaseRetryBuffer frees the retry buffer when the response begins, because
-// the response may stream for a long time. It applies only to a body that the
-// pump forwards.
+// releaseRetryBuffer frees the copy of the request body that was kept for
+// retries. It is called when the response begins, because the response may
+// stream for a long time. It applies only to a body that a separate goroutine
+// copies to the upstream.
 func (b *requestBody) releaseRetryBuffer() {
 	switch {
 	case b.isCopyingInBackground():

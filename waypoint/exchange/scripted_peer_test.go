@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A testPeer is a client or an endpoint in a dialogue. It sends the data that
-// the script specifies, and records the data that it receives.
+// A scriptedPeer is a simulated client or endpoint in a test script. It sends
+// the data that the script specifies, and records the data that it receives.
 type scriptedPeer struct {
 	name      string
 	startTime time.Time    // start of the dialogue
@@ -31,7 +31,7 @@ type scriptedPeer struct {
 	resetEvent *peerEvent
 }
 
-// A peerEvent is data, headers or a reset that a testPeer has received.
+// A peerEvent is data, headers or a reset that a scriptedPeer has received.
 type peerEvent struct {
 	at     time.Duration
 	text   string
@@ -166,8 +166,9 @@ func parseFields(words []string) (f header.Fields) {
 
 var repeatedCharPattern = regexp.MustCompile(`\w\*\d+`)
 
-// runCommand executes one dialogue line as p. It ignores write errors, because
-// they show up in the data that the other peers receive.
+// runCommand makes p perform the action in one line of a test script. It
+// ignores write errors, because they show up in the data that the other peers
+// receive.
 func (p *scriptedPeer) runCommand(line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	text := repeatedCharPattern.ReplaceAllStringFunc(strings.ReplaceAll(rest, "|", "\r\n"), func(s string) string {

@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// Env holds the dependencies and state that all exchanges of a process share.
-// Its fields must be set before the first request.
+// Env holds the dependencies and state that all HTTP requests of the process
+// share. Its fields must be set before the first request.
 type Env struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. info is

@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// Log implements [filter.AccessLog]. It adds the record to the dialogue's
-// output.
+// Log implements [filter.AccessLog]. It adds the telemetry record r to the
+// output of the test script.
 func (d *stepScriptRunner) Log(r *telemetry.Record) {
 	d.mu.Lock()
 	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
@@ -107,7 +107,7 @@ func (d *stepScriptRunner) enableTelemetryObservers() {
 	}
 }
 
-// formatObserverCounts formats the number of requests that the route metrics,
+// formatTelemetryCounts formats the number of requests that the route metrics,
 // the tap and the failure log have received.
 func (d *stepScriptRunner) formatTelemetryCounts() string {
 	if d.tapWatcher == nil {

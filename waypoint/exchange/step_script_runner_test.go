@@ -95,8 +95,8 @@ func runStepScript(t *testing.T, section string) string {
 	return out.String()
 }
 
-// A scriptedDialogue is a test environment in which a client and endpoints act
-// in scripted steps.
+// A stepScriptRunner runs a test script in which a simulated client and
+// simulated endpoints exchange data through the proxy, one step at a time.
 type stepScriptRunner struct {
 	*testEnv
 	env           *Env
@@ -250,8 +250,9 @@ func (d *stepScriptRunner) serveHBONEStream(s *h2.Stream) {
 	}
 }
 
-// newTunnelHandler simulates internal listeners. Only the listener named "echo"
-// has a service, which echoes its input.
+// newTunnelHandler simulates the internal listeners that receive CONNECT
+// tunnels. Only the listener named "echo" accepts tunnels, and it echoes their
+// data.
 func (d *stepScriptRunner) newTunnelHandler(
 	x *filter.Exchange, a *TunnelAdmission, to *compiled.InternalListener,
 ) TunnelHandler {
@@ -462,8 +463,9 @@ func (d *stepScriptRunner) close() {
 	}
 }
 
-// exhaustedMemoryGate returns a memory gate that rejects all work, as long as
-// the simulated clock does not advance.
+// exhaustedMemoryGate returns a memory admission check that rejects every
+// request as if the proxy were out of memory. It does so for as long as the
+// simulated clock does not advance.
 func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)

@@ -39,9 +39,9 @@ func (e *exchange) recordRequest() {
 	}
 }
 
-// recordResponseHeaders stores the size of the upstream response headers in the
-// telemetry record, along with their arrival time, which is the argument since.
-// The argument end is true if the response has no body.
+// recordResponseHeaders stores the size of the upstream response headers h and
+// their arrival time in the telemetry record. arrivalTime is measured from the
+// start of the request. The argument end is true if the response has no body.
 func (e *exchange) recordResponseHeaders(h *message.Head, arrivalTime time.Duration, end bool) {
 	r := &e.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(arrivalTime)
@@ -156,8 +156,9 @@ func (e *exchange) emitTelemetry() {
 	}
 }
 
-// receivedHeaderSize is like sentHeaderSize, but for received headers. In their
-// header lines, Envoy counts only one byte of each CRLF.
+// receivedHeaderSize returns the wire size of the received headers h, and the
+// size of their header lines alone. It follows Envoy, which counts only one
+// byte of each CRLF in received header lines. See also sentHeaderSize.
 func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	all, fields = sentHeaderSize(h, v)
 	if v != message.HTTP2 {

@@ -16,9 +16,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// An attempt holds the upstream side of a request, and is reused for each
-// retry. It knows the request as the endpoint receives it, and nothing about
-// the downstream stream. outcome.go decides whether another attempt follows.
+// An attempt holds the state for sending a request to an upstream endpoint, and
+// is reused for each retry. It contains the request as the endpoint receives
+// it, and has no access to the downstream stream. [exchange.waitForRetry]
+// decides whether another attempt follows.
 type attempt struct {
 	attemptState
 	retry retryState
@@ -89,9 +90,9 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFa
 	return host, nil
 }
 
-// recordEndpoint stores ep in the telemetry record as the upstream host. If the
-// previous attempt had a connection, its host is added to the list of earlier
-// hosts.
+// recordEndpoint stores the endpoint ep in the telemetry record as the upstream
+// host. If the previous attempt had a connection, that attempt's host is added
+// to the record's list of hosts tried earlier.
 func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 	r := &a.rec
 	if l := r.Link; l != nil {
@@ -103,8 +104,9 @@ func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 	r.Destination = a.env.LookupPeer(ep, nil)
 }
 
-// connect leases a stream to host from a pooled or new connection. version is
-// the downstream HTTP version, for clusters that use the downstream protocol.
+// connect reserves a stream to the given host on a pooled or new connection,
+// and returns nil on success. version is the downstream HTTP version, for
+// clusters that use the downstream protocol.
 func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptFailure {
 	timing := &a.rec.Timing
 	timing.PoolWait = telemetry.At(a.elapsed())

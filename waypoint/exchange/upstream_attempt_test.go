@@ -14,8 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// TestRecordListsEarlierConnections verifies that the record lists each earlier
-// attempt that had a connection exactly once.
+// TestRecordListsEarlierConnections verifies that the telemetry record of a
+// retried request lists each earlier attempt that had an upstream connection
+// exactly once.
 func TestRecordListsEarlierConnections(t *testing.T) {
 	a := &attempt{
 		attemptState: attemptState{
@@ -81,8 +82,9 @@ func TestMissingResponseNamesEndpoint(t *testing.T) {
 	}
 }
 
-// TestClassifyStreamError verifies the end reason for each upstream stream
-// error, and whether the error indicates a stale keep-alive connection.
+// TestClassifyStreamError verifies how each upstream stream error is mapped to
+// a status and response flag, and whether the error indicates a stale
+// keep-alive connection.
 func TestClassifyStreamError(t *testing.T) {
 	for _, c := range []struct {
 		err                  error

@@ -32,10 +32,10 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 	}}
 }
 
-// NewStatsCompiler is like [NewCompiler], for an HTTP filter that has separate
-// counters for each HTTP connection manager. The function compile receives the
-// prefix of the counter names as its stats argument, for example
-// "http.inbound.".
+// NewStatsCompiler returns a [Compiler] for an HTTP filter that has separate
+// counters for each HTTP connection manager. It converts the configuration to
+// M, validates it and passes it to the function compile. That function also
+// receives the prefix of the counter names, for example "http.inbound.".
 func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
 		c, err := ConfigAs[M](config)

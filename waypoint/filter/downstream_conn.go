@@ -100,9 +100,10 @@ func (c *Conn) Clone() *Conn {
 	return &clone
 }
 
-// CountOnce reports whether f should count c as a new connection. It returns
-// true at most once for each filter, and never after the connection has been
-// admitted.
+// CountOnce reports whether the network filter f should count c as a new
+// connection, for example against a connection limit. Filters may run again for
+// an open connection, so CountOnce returns true at most once for each filter.
+// It never returns true after the connection has passed all network filters.
 func (c *Conn) CountOnce(f Network) bool {
 	if c.Admitted || slices.Contains(c.countedByFilters, f) {
 		return false
@@ -124,8 +125,9 @@ type DeferredCheck struct {
 	Run func(ctx context.Context) *Denial
 }
 
-// RunChecks runs checks in order and returns the first denial, or nil if they
-// all pass. It cancels their context if the peer of c resets the connection.
+// RunChecks makes the calls to external services that network filters have
+// deferred, in order. It returns the first denial, or nil if all services allow
+// the connection. It cancels the calls if the peer of c resets the connection.
 func RunChecks(c interface {
 	OnReset(f func(*message.ResetError))
 }, checks []DeferredCheck) *Denial {
@@ -230,10 +232,11 @@ func (s *State) Delete(key string) {
 	}
 }
 
-// CopyShared replaces the contents of dst with the entries of s and overlay
-// that are shared with the upstream connection. An entry in overlay hides the
-// entry with the same key in s, even if it is not shared itself. overlay may be
-// nil. dst must be different from s and overlay.
+// CopyShared computes the filter state that an upstream connection inherits,
+// and stores it in dst. It copies the entries of s and overlay that are marked
+// as shared with the upstream. An entry in overlay hides the entry with the
+// same key in s, even if it is not shared itself. overlay may be nil. dst must
+// be different from s and overlay.
 func (s *State) CopyShared(overlay, dst *State) {
 	if overlay == nil {
 		overlay = &State{}

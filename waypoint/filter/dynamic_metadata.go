@@ -29,8 +29,8 @@ type namespaceStruct struct {
 	contents  *structpb.Struct
 }
 
-// maxRetainedValues is the largest capacity that Reset keeps for reuse. It
-// exceeds the number of values that a typical filter chain writes.
+// maxRetainedMetadataValues is the largest capacity that Reset keeps for reuse.
+// It exceeds the number of values that a typical filter chain writes.
 const maxRetainedMetadataValues = 16
 
 // Reset clears m and keeps its memory for the next request.

@@ -119,8 +119,8 @@ type AccessLog interface {
 	Log(r *telemetry.Record)
 }
 
-// WantedDetails returns the optional details of a telemetry record that at
-// least one of the given access logs needs.
+// WantedDetails returns the set of optional request details that the proxy must
+// collect because at least one of the given access logs prints them.
 func WantedDetails(logs []AccessLog) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {

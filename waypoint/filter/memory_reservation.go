@@ -11,14 +11,16 @@ type Budget interface {
 	Release(n int64)
 }
 
-// unreservedBytes is the part of each Reservation that is not charged to the
-// budget. It is the size of one chunk of a streamed body, so that filters that
-// buffer nothing keep working while others have exhausted the budget. Load
-// shedding limits the number of such requests.
+// unchargedReservationBytes is the number of bytes that each [Reservation] may
+// hold without counting against the shared memory limit. It is the size of one
+// chunk of a streamed body, so filters that buffer nothing keep working while
+// other filters have used up the limit. Load shedding limits the number of such
+// requests.
 const unchargedReservationBytes = 32 << 10
 
-// A Reservation charges the memory [Budget] for a buffer that grows and shrinks
-// during a request. It is safe for concurrent use, so the goroutines that
+// A Reservation accounts for the memory of one buffer that grows and shrinks
+// during a request. Its size counts against the [Budget], the memory limit that
+// all requests share. It is safe for concurrent use, so the goroutines that
 // forward bodies can use it.
 type Reservation struct {
 	budget Budget

@@ -19,8 +19,8 @@ type Policy interface {
 	MarksRequests() bool
 }
 
-// Passive marks the wrapped filter as one that only limits or observes traffic,
-// although filters of its type usually control access. A change to a passive
-// filter does not drain in-flight requests. The wrapped filter sees only
-// request headers.
+// Passive wraps an HTTP filter to declare that it only limits or observes
+// traffic, although other filters of its type control access. When the
+// configuration of a passive filter changes, in-flight requests are not
+// drained. The wrapped filter sees only request headers.
 type Passive struct{ HTTP }

@@ -78,9 +78,9 @@ type MessageCounts struct {
 // A filterLocalValue is the per-request state of one filter.
 type filterLocalValue struct{ owner, value any }
 
-// Local returns the per-request value that a filter has stored with
-// [Exchange.SetLocal], or nil if there is none. The argument owner identifies
-// the filter.
+// Local returns the private value that a filter has stored for this request
+// with [Exchange.SetLocal], or nil if there is none. The argument owner is the
+// key, which is usually the filter itself.
 func (x *Exchange) Local(owner any) any {
 	for i := range x.filterLocals {
 		if x.filterLocals[i].owner == owner {

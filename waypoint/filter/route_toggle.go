@@ -14,9 +14,9 @@ type ToggleSet struct{ filters []*toggledFilter }
 // configuration.
 func (b *ToggleSet) Name() string { return "" }
 
-// Add returns a wrapper of the filter f that routes can enable or disable. If
-// the argument on is true, f runs by default. Any per-route configuration for f
-// other than a [RouteToggle] enables it.
+// Add registers the filter f and returns a wrapper that runs f only on routes
+// that enable it. If the argument on is true, f is enabled by default. Any
+// per-route configuration for f other than a [RouteToggle] enables it.
 func (b *ToggleSet) Add(f HTTP, on bool) HTTP {
 	s := &toggledFilter{HTTP: f, enabledByDefault: on}
 	s.responder, _ = f.(Responder)

@@ -22,8 +22,8 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 	"Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
 	"Server: gunicorn\r\n\r\n"
 
-// An exchangeLoop proxies the same exchange repeatedly between a downstream and
-// an upstream connection.
+// A repeatedExchange proxies the same request and response over and over
+// between a downstream and an upstream connection.
 type repeatedExchange struct {
 	server         *ServerConn
 	client         *ClientConn
@@ -84,9 +84,9 @@ func (l *repeatedExchange) runExchange(t testing.TB) {
 	}
 }
 
-// TestExchangeAllocatesLessThanOnce verifies that proxying one exchange
-// allocates only the strings of its two header blocks, which share an arena
-// with other messages.
+// TestExchangeAllocatesLessThanOnce verifies that proxying a request and its
+// response averages less than one allocation. Only the header strings are
+// allocated, and several messages share one buffer for them.
 func TestExchangeAllocatesLessThanOnce(t *testing.T) {
 	l := newExchangeLoop()
 	// AllocsPerRun rounds down.

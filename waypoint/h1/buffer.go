@@ -18,7 +18,7 @@ const bufferSize = 8 << 10
 const maxPooledBufferSize = 16 << 10
 
 // A buffer holds bytes between the connection and the parser or writer.
-// data[pos:] is the unread part.
+// data[readPos:] is the unread part.
 type buffer struct {
 	data        []byte
 	readPos     int
@@ -42,8 +42,9 @@ func putBuffer(b *buffer) {
 // unread returns the bytes that have been received but not yet consumed.
 func (b *buffer) unread() []byte { return b.data[b.readPos:] }
 
-// growthNeeded returns how many additional bytes fill will allocate. It returns
-// 0 if there is space before or after the unread bytes.
+// growthBytesNeeded returns the number of additional bytes that the next call
+// of [buffer.fill] will allocate. It returns 0 if the buffer has free space
+// before or after the unread bytes.
 func (b *buffer) growthBytesNeeded() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0

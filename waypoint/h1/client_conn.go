@@ -41,18 +41,19 @@ func NewClientConn(c message.Conn, o Options) *ClientConn {
 	return s
 }
 
-// Stream starts an exchange and returns its stream, which is the same object
-// each time. Call [ClientConn.Reusable] first.
+// Stream starts a new request on the connection and returns the stream for that
+// request and its response. The same object is returned each time. Call
+// [ClientConn.Reusable] first.
 func (s *ClientConn) Stream() message.Stream {
 	s.beginExchange()
 	s.request, s.interimResponseCount, s.used = requestInfo{}, 0, true
 	return s
 }
 
-// Reusable reports whether a new exchange can start. That requires that the
-// previous exchange is complete in both directions, neither side has requested
-// a close, and no data has arrived since. Call it again after the connection
-// has been idle, because the backend may have closed it.
+// Reusable reports whether the connection can carry another request. The
+// previous request and response must be complete, neither side may have
+// requested a close, and no data may have arrived since. Call it again after
+// the connection has been idle, because the backend may have closed it.
 func (s *ClientConn) Reusable() bool {
 	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.ExchangeComplete()) {
 		return false

@@ -439,8 +439,9 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 	}
 }
 
-// TestPartialHeadersHoldNoBuffer verifies that a client that stalls in the
-// middle of its headers holds only the bytes that it has sent.
+// TestPartialHeadersHoldNoBuffer verifies that when a client stalls in the
+// middle of its headers, the server keeps only the bytes received so far and
+// not a whole read buffer.
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})

@@ -32,7 +32,7 @@ type framing struct {
 	isResponse      bool
 }
 
-// A headerSummary accumulates the headers that determine framing and routing,
+// A framingHeaders accumulates the headers that determine framing and routing,
 // while the header lines are converted to [header.Fields].
 type framingHeaders struct {
 	connectionOptions
@@ -44,8 +44,8 @@ type framingHeaders struct {
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
-// with lower-case names, and returns the block as a string. The argument size
-// is the number of bytes that the request line or status line counts toward the
+// with lowercase names, and returns the block as a string. The integer argument
+// is the size of the request line or status line, which counts toward the
 // header size limit.
 func (c *framingHeaders) parseHeaders(
 	b []byte, buf *buffer, size int, h *message.Head, l *Options,

@@ -34,8 +34,9 @@ func addFixtureSeeds(f *testing.F, match string) {
 	}
 }
 
-// describeRequests parses all requests from the input, step bytes at a time,
-// and returns a description of them.
+// describeRequests parses all HTTP/1.1 requests in the input and returns a text
+// description of them. The input is delivered in reads whose size in bytes is
+// the second argument.
 func describeRequests(in []byte, step int, o Options) string {
 	var out strings.Builder
 	sc := newServerConn(&memConn{in: in, maxReadBytes: step}, o)

@@ -15,10 +15,11 @@ type headerLine struct {
 	nameStart, nameEnd, valueStart, valueEnd int
 }
 
-// parseHeaderLines validates the header lines of b from pos up to the empty
-// line that findSectionEnd has found. It converts their names to lower case in
-// place and appends their offsets to lines. size is the number of bytes that
-// the first line has already counted toward the limit.
+// parseHeaderLines validates the header lines in b, from offset pos to the
+// empty line that ends them. It converts the header names to lowercase in
+// place, and appends the offsets of each name and value to the given slice. The
+// argument size is the size of the request line or status line, which counts
+// toward the header size limit.
 func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Options) ([]headerLine, error) {
 	for {
 		eol := bytes.IndexByte(b[pos:], '\n') + pos

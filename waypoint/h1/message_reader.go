@@ -50,10 +50,10 @@ func (r *messageReader) unread() []byte {
 	return r.buf.unread()
 }
 
-// awaitAndFill reads more bytes. If the connection is a [ReadWaiter], it takes
-// a buffer only once data has arrived. A buffer that another exchange has just
-// released is still in the CPU cache, while one held during the wait would not
-// be.
+// awaitAndFill reads more bytes from the connection into the read buffer. If
+// the connection is a [ReadWaiter], it first waits for data and only then takes
+// a buffer from the pool. A recently released buffer is still in the CPU cache,
+// while one held during the wait would not be.
 func (r *messageReader) awaitAndFill() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.Await(); err != nil {
@@ -63,8 +63,9 @@ func (r *messageReader) awaitAndFill() error {
 	return r.fill()
 }
 
-// fill blocks until it has appended more bytes to the buffer. It charges any
-// growth of the buffer to the budget.
+// fill blocks until it has read more bytes from the connection into the read
+// buffer. If the buffer must grow, the additional memory is reserved from
+// [Options.Budget].
 func (r *messageReader) fill() error {
 	b := r.buffer()
 	if more := b.growthBytesNeeded(); more > 0 && r.opts.Budget != nil {
@@ -221,9 +222,9 @@ func (r *messageReader) countBodyBytes(n int) {
 	r.bodyStarted.Store(true)
 }
 
-// readBlock returns at most limit body bytes as the connection received them,
-// without copying. If it returns nil, the caller must use read, which also
-// reports any error.
+// readBlock returns up to limit bytes of the body in the buffer in which the
+// connection received them, without copying. If it returns nil, the caller must
+// call [messageReader.read] instead, which also reports any error.
 func (r *messageReader) readBlock(limit int64) message.Block {
 	blocks, ok := r.conn.(message.BlockReader)
 	if !ok || r.buf != nil || r.err != nil {

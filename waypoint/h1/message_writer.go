@@ -8,9 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// maxCoalescedWrite is the size of the largest body chunk that is copied into
-// the buffer, to be sent in one write with the headers or its chunk-size line.
-// Copying a larger chunk costs more than the write that it saves.
+// maxCoalescedWrite is the maximum size of a body chunk that is copied into the
+// write buffer. Copying lets the chunk share one write with the headers or the
+// chunk-size line. For a larger chunk, the copy costs more than a separate
+// write.
 const maxCoalescedWrite = 4 << 10
 
 // A messageWriter is the sending half of a stream. Only the writing goroutine
@@ -135,8 +136,9 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 	return nil
 }
 
-// write sends the body bytes p. If the block b is not nil, p must be the
-// contents of b, and the writer takes ownership of b.
+// write sends the body bytes p. If the bytes are in a pooled buffer, the caller
+// may pass that buffer as b, and the writer takes ownership of it. Otherwise b
+// is nil.
 func (w *messageWriter) write(p []byte, b message.Block) error {
 	drop, err := w.checkWrite(len(p))
 	if !drop && err == nil {

@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// proxyRequest is a minimal proxy. It forwards the request on s to up and the
-// response back, and streams both bodies concurrently.
+// proxyRequest is a minimal proxy. It forwards the request on the stream s to
+// the upstream connection and sends the response back. Both bodies are streamed
+// concurrently.
 func proxyRequest(t *testing.T, s message.Stream, h *message.Head, end bool, up *ClientConn) {
 	if !up.Reusable() {
 		t.Error("the backend connection is not reusable")

@@ -47,8 +47,9 @@ type Options struct {
 	Budget Budget
 }
 
-// A Budget limits the memory that many connections together use for large
-// headers and trailers. Memory stays reserved until its exchange ends.
+// A Budget limits the total memory that all connections use for large headers
+// and trailers. The memory stays reserved until the request and its response
+// are complete.
 type Budget interface {
 	// Hold reserves n bytes and reports whether they were available.
 	Hold(n int64) bool

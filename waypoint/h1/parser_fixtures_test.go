@@ -118,8 +118,9 @@ func awaitHeaders(c *ServerConn) {
 	}
 }
 
-// readRequests serves the requests in the input, responds to each with 200, and
-// returns a description of the parsed requests.
+// readRequests parses the raw requests in the input, responds to each with 200,
+// and returns a description of them. The string argument holds the test case's
+// options, and the last argument is the number of bytes per read.
 func readRequests(t *testing.T, in []byte, with string, step int) string {
 	local, peer := newTCPPair(t)
 	local.maxReadBytes = step
@@ -165,8 +166,9 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 	}
 }
 
-// readResponse sends a request, receives the input as its response, and returns
-// a description of the parsed response.
+// readResponse sends a request, parses the input as its raw response, and
+// returns a description of that response. The string argument holds the test
+// case's options, and the last argument is the number of bytes per read.
 func readResponse(t *testing.T, in []byte, with string, step int) string {
 	local, peer := newTCPPair(t)
 	local.maxReadBytes = step

@@ -2,9 +2,9 @@ package h1
 
 import "bytes"
 
-// maxPartialHeaderBytes is the largest size of incomplete headers that
-// HeadersReady copies out of the pooled buffer. Larger ones keep their buffer,
-// because few connections are likely to have them.
+// maxPartialHeaderBytes is the maximum size of incomplete request headers that
+// a connection copies so that it can return its read buffer to the pool. With
+// larger incomplete headers, which are rare, the connection keeps the buffer.
 const maxPartialHeaderBytes = 1 << 10
 
 // HeadersReady reports whether the caller should call ReadHead now. That is the
@@ -52,8 +52,8 @@ func (c *ServerConn) ReadMoreHeaders() bool {
 	return err == nil
 }
 
-// restorePartialHeaders copies the headers that were set aside back into a read
-// buffer.
+// restorePartialHeaders copies the incomplete request headers that
+// [ServerConn.HeadersReady] has saved back into a read buffer.
 func (c *ServerConn) restorePartialHeaders() {
 	if c.partialHeaders != nil {
 		b := c.currentStream.in.buffer()

@@ -16,8 +16,9 @@ type requestInfo struct {
 	upgrade           string
 }
 
-// parseResponse parses the complete response header block b into h, in the same
-// way as parseRequest. q describes the request.
+// parseResponse parses the complete response header block b into h, and returns
+// how the response body is delimited. It converts the header names in b to
+// lowercase. q describes the request that the response belongs to.
 func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
 	fr := framing{isResponse: true}
 	status, version, err := parseStatusLine(b)

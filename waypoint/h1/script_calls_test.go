@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// startCall runs the call in a "!" line on a new goroutine, and does not wait
-// for it to return.
+// startCall executes a test script line that starts with "!", which calls a
+// method of the connection or stream under test. The call runs on a new
+// goroutine, and startCall does not wait for it.
 func (sc *scriptRunner) startCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {

@@ -41,7 +41,8 @@ func (c *scriptConn) update(f func(*scriptConn)) {
 	c.changed.Broadcast()
 }
 
-// runPeerAction performs the peer's action from a "*" line.
+// runPeerAction executes a test script line that starts with "*", which
+// describes an action of the remote peer other than sending data.
 func (c *scriptConn) runPeerAction(description string) {
 	verb, arg, _ := strings.Cut(description, " ")
 	switch verb {

@@ -61,8 +61,8 @@ func TestScenes(t *testing.T) {
 	}
 }
 
-// runScript runs one test script, and returns its text with the actual result
-// lines.
+// runScript runs one test script. It returns the script with its expected
+// output replaced by the output that the connection actually produced.
 func runScript(t *testing.T, text string) string {
 	var out []string
 	var sc *scriptRunner
@@ -200,8 +200,9 @@ func (sc *scriptRunner) recordOutput(format string, args ...any) {
 	sc.output = append(sc.output, line)
 }
 
-// takeOutput waits until all goroutines are blocked, and returns the result
-// lines of the current script line.
+// takeOutput waits until all goroutines are blocked. It then returns the output
+// that the current script line has caused: the bytes written, the results of
+// calls and changes in memory use.
 func (sc *scriptRunner) takeOutput() []string {
 	synctest.Wait()
 	sc.mu.Lock()

@@ -31,7 +31,7 @@ type ServerStream struct {
 	wantsUpgrade       bool           // CONNECT or an upgrade request
 	upgradeProtocol    string         // the value of the Upgrade header
 	clientAborted      bool           // disconnected in the middle of the headers
-	overloaded         bool           // see TurnAway
+	overloaded         bool           // see CloseForOverload
 	closeAfterResponse bool           // see CloseAfter
 	awaitingContinue   lazyAtomicBool // the client is waiting for a 100
 }
@@ -236,18 +236,19 @@ func (s *ServerStream) mustClose() bool {
 // WriteHead.
 func (s *ServerStream) CloseAfter() { s.closeAfterResponse = true }
 
-// HangUp half-closes the connection after a complete response, while the client
-// may still be sending. It does nothing unless CloseAfter or TurnAway was
-// called.
+// HalfCloseAfterResponse closes the sending side of the connection after a
+// complete response, while the client may still be sending. It does nothing
+// unless CloseAfter or CloseForOverload was called.
 func (s *ServerStream) HalfCloseAfterResponse() {
 	if s.closeAfterResponse && s.out.done.Load() {
 		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
 
-// TurnAway is like [ServerStream.CloseAfter], for a request that is rejected
-// for lack of memory. In addition, Finish does not wait for the rest of the
-// request.
+// CloseForOverload arranges for the connection to close after the response to a
+// request that is rejected for lack of memory. Unlike with
+// [ServerStream.CloseAfter], [ServerConn.Finish] does not wait for the rest of
+// the request.
 func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.overloaded = true, true }
 
 // Finish ends the current exchange and reports whether Next may be called. It
@@ -279,8 +280,8 @@ func (c *ServerConn) Finish() bool {
 	return false
 }
 
-// prepareForReuse ends an exchange whose connection stays open. It always
-// returns true.
+// prepareForReuse cleans up after a request and its response, so that the
+// connection can serve the next request. It always returns true.
 func (s *ServerStream) prepareForReuse() bool {
 	if s.in.buf == nil { // otherwise the buffer holds the next request
 		s.in.releaseBudget()

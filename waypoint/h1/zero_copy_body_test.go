@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A blockConn is an in-memory connection that also reads and writes blocks.
+// A blockConn is an in-memory connection that also supports reading and writing
+// [message.Block] buffers without copying.
 type blockConn struct {
 	memConn
 	rng           *rand.Rand
@@ -50,8 +51,8 @@ func (t *blockConn) WriteBlock(b message.Block) error {
 	return nil
 }
 
-// TestBodyInBlocksIsUnchanged verifies that a body that is forwarded in blocks
-// arrives intact with every kind of framing.
+// TestBodyInBlocksIsUnchanged verifies that a body arrives intact when it is
+// forwarded without copying, however the end of the body is delimited.
 func TestBodyInBlocksIsUnchanged(t *testing.T) {
 	body := make([]byte, 100_000)
 	for i := range body {

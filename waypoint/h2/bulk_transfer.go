@@ -29,26 +29,26 @@ func (notReadyError) Error() string   { return "h2: no data available yet" }
 func (notReadyError) Timeout() bool   { return true }
 func (notReadyError) Temporary() bool { return true }
 
-// minZeroCopyBytes is the smallest amount of data, in bytes, that is passed on
-// as a block without copying. Smaller amounts are copied, so that a block's
-// memory is always at least half full.
+// minZeroCopyBytes is the minimum number of received bytes for which their
+// buffer is handed on instead of being copied. Fewer bytes are copied, so that
+// a buffer that is handed on is always at least half full.
 const minZeroCopyBytes = defaultMaxFrameSize / 2
 
-// canReadDirect reports whether the reader is inside a large DATA frame whose
-// payload can be read directly into a stream's queue.
+// canReadIntoStreamQueue reports whether the reader is inside a large DATA
+// frame whose payload can be read directly into a stream's queue.
 func (c *Conn) canReadIntoStreamQueue() bool {
 	d := &c.reader.currentDataFrame
 	return c.bulkTransport != nil && d.large && d.stream != nil
 }
 
-// readDirectFrames reads the rest of the current DATA frame, and any large DATA
-// frames that follow, from the transport directly into the chunks that their
-// streams will queue. It hands the data to the streams when a read would block
-// or when yieldAfterBytes have accumulated. After an error, the next batch does
-// so.
+// readDirectFrames reads large DATA frames from the transport straight into the
+// receive buffers of their streams, which avoids a copy. It starts with the
+// rest of the current frame. The streams get the data when a read would block
+// or when yieldAfterBytes have accumulated. After an error, they get it with
+// the next batch of frames.
 //
-// It returns the number of bytes left in head, which are the start of a frame
-// that is not a large DATA frame.
+// The argument is a buffer for frame headers. The result n is the number of
+// bytes left in it, which start a frame that is not a large DATA frame.
 func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 	d := &c.reader.currentDataFrame
 	for {
@@ -84,9 +84,9 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 	}
 }
 
-// readDirectData reads payload of the current DATA frame into its stream's
-// pending chunk. Only the reader goroutine can see that chunk until
-// enqueuePendingChunk is called.
+// readDirectData reads payload of the current DATA frame from the transport
+// straight into a receive buffer of its stream. The stream cannot read that
+// buffer until enqueuePendingChunk is called.
 func (c *Conn) readDirectData() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
@@ -126,8 +126,8 @@ func (c *Conn) directReadBuffer() []byte {
 	return room[:min(len(room), d.remaining)]
 }
 
-// enqueuePendingChunk moves the data that was read directly for s into its
-// receive queue.
+// enqueuePendingChunk makes the buffer that readDirectData has filled readable
+// by the stream s, by adding it to the stream's receive queue.
 func (c *Conn) enqueuePendingChunk(s *Stream) {
 	v := &s.recv
 	b := v.pendingChunk
@@ -153,9 +153,9 @@ func (c *Conn) enqueuePendingChunk(s *Stream) {
 	b.free()
 }
 
-// finishReadBatch ends the processing of a batch of received frames. It returns
-// connection credit to the peer, and wakes or starts the goroutine of each
-// stream that received something.
+// finishReadBatch runs after a batch of received frames has been processed. It
+// returns connection-level flow-control credit to the peer, and wakes or starts
+// the goroutine of each stream that received something.
 func (c *Conn) finishReadBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
@@ -198,10 +198,11 @@ func (c *Conn) finishReadBatch() {
 	}
 }
 
-// yieldAfterGoroutineStarts is the number of goroutines that the reader starts
-// before it yields to them. Most of them then finish or block with little
-// memory. Without yielding, thousands of runnable goroutines, as when all
-// clients resume at the same time, would each use 8 KiB of stack.
+// yieldAfterGoroutineStarts is the number of handler goroutines that a
+// connection's read loop starts before it yields the CPU to them. Most of them
+// then finish or block with little memory. Without yielding, thousands of
+// goroutines could be runnable together, each with 8 KiB of stack, for example
+// when all clients resume at the same time.
 const yieldAfterGoroutineStarts = 32
 
 // yieldAfterBytes is the number of body bytes that the reader queues before it

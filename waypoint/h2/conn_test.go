@@ -104,8 +104,9 @@ func TestShutdownGraceResetsStreams(t *testing.T) {
 	}
 }
 
-// TestBlockedOutputDoesNotBlockReader verifies that the reader keeps processing
-// frames and enforcing limits when the peer reads nothing.
+// TestBlockedOutputDoesNotBlockReader verifies that a connection keeps
+// processing incoming frames and enforcing its limits while its writes are
+// blocked because the peer reads nothing.
 func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	blocked := make(chan *Conn, 1)
 	addr := listenTLS(t, func(nc net.Conn) {

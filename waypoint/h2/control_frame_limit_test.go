@@ -2,8 +2,9 @@ package h2
 
 import "testing"
 
-// TestSentDataAllowsMoreControlFrames verifies that a peer that has been sent a
-// lot of data may exceed the normal control frame burst, up to maxEarnedTokens.
+// TestSentDataAllowsMoreControlFrames verifies that the rate limit on a peer's
+// control frames is raised for each DATA frame sent to that peer, up to a
+// maximum.
 func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
 	c.out.dataFramesSent.Add(1000)

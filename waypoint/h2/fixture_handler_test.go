@@ -22,8 +22,8 @@ func (f *frameFixture) handleStream(s *Stream) {
 	fixtureHandler(s)
 }
 
-// fixtureHandler serves a fixture request. The method and path select its
-// behavior.
+// fixtureHandler is the server's request handler in the tests that
+// testdata/*.txt describes. The request's method and path select its behavior.
 func fixtureHandler(s *Stream) {
 	var h message.Head
 	_, err := s.ReadHead(&h)

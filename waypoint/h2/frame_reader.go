@@ -30,11 +30,11 @@ type frameReader struct {
 	startedGoroutines int       // for new and parked streams
 	pendingChunkBytes int64     // read directly; see enqueuePendingChunk
 	settingsAcked     bool      // the peer acknowledged local SETTINGS
-	// earlyRejectCount counts streams that were rejected before the peer
-	// acknowledged the stream limit.
+	// rejectsBeforeSettingsAck counts streams that were rejected before the
+	// peer acknowledged the stream limit.
 	rejectsBeforeSettingsAck int
 	// lastEarlyRejectID is the ID of the last stream counted in
-	// earlyRejectCount.
+	// rejectsBeforeSettingsAck.
 	lastEarlyRejectID uint32
 }
 
@@ -151,8 +151,9 @@ func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
 	return n + k, err
 }
 
-// maxNonDataFrameSize returns the size of the largest non-DATA frame that the
-// reader buffers. MaxFrameSize may impose a lower limit.
+// maxNonDataFrameSize returns the maximum size of a received frame other than
+// DATA, which the connection must buffer completely. [Options.MaxFrameSize] may
+// impose a lower limit.
 func (c *Conn) maxNonDataFrameSize() int {
 	return max(defaultMaxFrameSize, int(min(c.opts.MaxHeaderListSize, maxFrameSize)))
 }
@@ -238,9 +239,9 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 	return frameHeaderLen + h.length, c.dispatchFrame(h, b[frameHeaderLen:frameHeaderLen+h.length])
 }
 
-// frameRules lists, for each frame type except DATA, whether it may appear on
-// stream 0 or on other streams, its allowed payload length (RFC 9113, 6), and
-// the handler for a valid frame.
+// frameValidationRules lists, for each frame type except DATA, whether it may
+// appear on stream 0 or on other streams, its allowed payload length (RFC 9113,
+// 6), and the handler for a valid frame.
 var frameValidationRules = [...]struct {
 	name             string
 	onConn, onStream bool
@@ -259,8 +260,8 @@ var frameValidationRules = [...]struct {
 	frameWindowUpdate: {"WINDOW_UPDATE", true, true, 4, 4, (*Conn).onWindowUpdate},
 }
 
-// dispatchFrame validates a non-DATA frame against frameRules and calls its
-// handler.
+// dispatchFrame validates a non-DATA frame against frameValidationRules and
+// calls its handler.
 func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	if int(h.typ) >= len(frameValidationRules) {
 		return c.chargeControlFrames(1, "unknown")
@@ -340,9 +341,9 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	return used, nil
 }
 
-// admitDataFrame reports whether the stream s accepts a DATA frame. The
-// argument frame is the frame's total length, and the argument data is its
-// payload length. If it returns false, the stream has been reset.
+// admitDataFrame reports whether the stream s accepts an incoming DATA frame.
+// The two integer arguments are the frame's total length and its payload
+// length, in that order. If it returns false, the stream has been reset.
 func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
@@ -464,10 +465,11 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	return c.chargeReset()
 }
 
-// maxEarlyRejects is the number of excess streams that a client may open before
-// it acknowledges the server's SETTINGS, without their resets counting against
-// the rate limit. Envoy assumes no stream limit until it sees SETTINGS, and
-// opens a stream for each request of a burst.
+// maxRejectsBeforeSettingsAck is the number of rejected streams that do not
+// count against the reset rate limit. It applies only to streams over the
+// concurrency limit that a client opens before it acknowledges the server's
+// SETTINGS. Envoy assumes no stream limit until it sees SETTINGS, and opens a
+// stream for each request of a burst.
 const maxRejectsBeforeSettingsAck = 10_000
 
 // isIdleStream reports whether the stream with the given ID has not been opened

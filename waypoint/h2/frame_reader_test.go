@@ -110,9 +110,10 @@ type scriptEvent struct {
 // zero-based index.
 func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 
-// newPeerScript returns a script that mixes large DATA frames with each kind of
-// frame that a peer may send. The two integer arguments are the sizes of the
-// DATA frames. Both must be large enough to be read directly into blocks.
+// newPeerScript returns a sequence of frames for a simulated peer to send, with
+// their expected effects. It mixes large DATA frames with every other kind of
+// frame. The two integer arguments are the sizes of the DATA frames, and must
+// be large enough for the zero-copy read path.
 func newPeerScript(client bool, long, other int) *peerScript {
 	s := &peerScript{testsClient: client}
 	var b bytes.Buffer
@@ -224,8 +225,9 @@ func (s *peerScript) expectedStateAt(at int) (v observedState) {
 	return v
 }
 
-// play runs the script on a new connection. The peer pauses at the offsets in
-// pauses and sends records of the given size.
+// play sends the scripted frames to a new connection and checks their effects.
+// The peer pauses at the given byte offsets and splits its data into records of
+// the given size. The boolean argument enables [BulkTransport] support.
 func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
@@ -276,7 +278,8 @@ func (p *scriptTransport) observe(change func(*observedState)) {
 	p.changed.Broadcast()
 }
 
-// consumeStream reads s to its end and records the events that it observes.
+// consumeStream reads s to its end and records the headers, body bytes,
+// trailers and resets that it receives.
 func (p *scriptTransport) consumeStream(s *Stream, index int) {
 	note := func(change func(*observedStream)) { p.observe(func(v *observedState) { change(&v.streams[index]) }) }
 	defer func() { <-p.done }() // returning early would reset the stream

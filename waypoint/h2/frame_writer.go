@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 )
 
-// maxPendingOutput is the number of bytes that may wait in the output before
-// streams block. The same amount may be in the transport's Write call at that
-// time, so a connection buffers about 256 KiB.
+// maxPendingOutput is the number of bytes that may be queued for sending on a
+// connection before stream writes block. The same amount may be in the
+// transport's Write call at that time, so a connection buffers about 256 KiB.
 const maxPendingOutput = 128 << 10
 
 // A frameWriter is the sending half (the output) of a connection. It holds the
@@ -106,8 +106,8 @@ func (o *frameWriter) pendingBuffer() *outputBuffer {
 	return o.buf
 }
 
-// reserveBufferSpace makes room for n more bytes in the pending buffer. The
-// caller must hold o.mu. Small writes may skip reserve, because append grows
+// reserveBufferSpace ensures that the output buffer can hold n more bytes. The
+// caller must hold o.mu. Small writes may skip this call, because append grows
 // the buffer if necessary.
 func (o *frameWriter) reserveBufferSpace(n int) {
 	b := o.pendingBuffer()
@@ -131,8 +131,8 @@ func (o *frameWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// hasRoom reports whether the pending output is below maxPendingOutput, so that
-// streams may append frames.
+// hasBufferSpace reports whether fewer than maxPendingOutput bytes are queued
+// for sending, so that streams may append frames.
 func (o *frameWriter) hasBufferSpace() bool {
 	return o.buf == nil || len(o.buf.b)+o.blockBytes < maxPendingOutput
 }
@@ -149,10 +149,10 @@ func (o *frameWriter) wakeWriter() {
 	}
 }
 
-// waitForRoom blocks a stream until buffer space or connection credit may be
-// available, or the stream's state changes. A stream that is woken and leaves
-// capacity unused must call wakeNextWaiter, so that one event wakes only as
-// many streams as can proceed.
+// waitForSendCapacity blocks a stream until buffer space or connection credit
+// may be available, or the stream's state changes. A stream that is woken and
+// leaves capacity unused must call wakeNextWaiter, so that one event wakes only
+// as many streams as can proceed.
 func (o *frameWriter) waitForSendCapacity() {
 	o.dataWaiters++
 	o.dataCond.Wait()
@@ -165,9 +165,9 @@ func (o *frameWriter) wakeNextWaiter() {
 	}
 }
 
-// queueControlFrame appends a control frame to the output by calling the
-// callback add, without waiting for room. It returns false if the number of
-// queued control frames has already reached limit.
+// queueControlFrame queues a control frame for sending, even if the output
+// buffer is full. The callback appends the encoded frame. It returns false if
+// the number of queued control frames has already reached limit.
 func (o *frameWriter) queueControlFrame(limit int, add func(b []byte) []byte) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -236,8 +236,8 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 	}
 }
 
-// close appends the connection's final frame by calling the callback last, and
-// makes the writer goroutine stop once it has flushed the pending output.
+// close queues the connection's final frame, which the callback appends. The
+// writer goroutine stops after it has sent all queued frames.
 func (o *frameWriter) close(last func(b []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -252,8 +252,9 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	o.headersCond.Broadcast()
 }
 
-// A queuedBlock is a chunk that is written without being copied into the output
-// buffer. It is sent immediately before the buffer's bytes from offset onward.
+// A queuedBlock is a buffer of body data that is sent without being copied into
+// the output buffer. Its offset is the position in the output buffer at which
+// the data is inserted.
 type queuedBlock struct {
 	offset int
 	chunk  *chunk
@@ -266,8 +267,9 @@ func (o *frameWriter) queueBlock(c *chunk) {
 	o.blockBytes += c.len()
 }
 
-// writeBatch writes b, interleaved with blocks, to the transport and frees the
-// blocks. The caller must not hold o.mu.
+// writeBatch writes the queued frames in b to the transport. It inserts each of
+// the given zero-copy buffers at its offset, and then frees those buffers. The
+// caller must not hold o.mu.
 func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (int64, error) {
 	if len(blocks) == 0 {
 		n, err := w.Write(b)
@@ -287,11 +289,12 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (i
 // multiple of it costs an additional short record.
 const tlsRecordSize = 16 << 10
 
-// gatherBuffers splits a batch into slices for WriteBuffers and appends them to
-// bufs. Where possible, each slice is a whole number of TLS records. To achieve
-// this, a block's headroom receives a copy of the previous block's partial
-// record and of the bytes between the two blocks, which are a frame header and
-// any short frames.
+// gatherBuffers arranges the queued frames in b and the zero-copy blocks of
+// body data as slices for [BulkTransport.WriteBuffers], and appends the slices
+// to bufs. Where possible, each slice is a whole number of TLS records. For
+// that, it copies two things into the free space in front of a block: the
+// previous block's partial record, and the frame header and short frames
+// between the two blocks.
 func gatherBuffers(bufs [][]byte, b []byte, blocks []queuedBlock) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block

@@ -204,10 +204,10 @@ func (m *hpackIndexCache) isHit(s *hpackIndexCacheSlot, name, value string) bool
 	return s.generation == m.generation && s.name == name && s.value == value
 }
 
-// record updates the cache after package hpack has encoded a header into the
-// bytes in the argument code. It stores an indexed representation in the slot
-// s, and invalidates the cache if the header was added to the HPACK table. It
-// retains name and value.
+// recordEncoding updates the cache after package hpack has encoded a header.
+// The last argument holds the encoded bytes. If they are a table index, they
+// are stored in the slot s. If they add the header to the HPACK table, the
+// whole cache is invalidated. The cache retains name and value.
 func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:

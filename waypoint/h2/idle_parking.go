@@ -140,10 +140,10 @@ func (s *Stream) unpark() {
 	}
 }
 
-// recordHandlerReturn records that a goroutine has returned from the handler,
-// and reports whether it was the last one. The last one is either the goroutine
-// that did not park, or an earlier goroutine that parked but was slower to
-// return.
+// countHandlerReturn records that a goroutine has returned from the stream's
+// handler, and reports whether the handler is now finished on all goroutines. A
+// handler uses several goroutines if it releases one while idle and resumes on
+// another, and they may return in any order.
 func (s *Stream) countHandlerReturn() (last bool) {
 	r := &s.recv
 	r.mu.Lock()

@@ -130,9 +130,9 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// TestInitialWindowShrinksWithManyTunnels verifies that the initial window
-// shrinks when clients have many tunnels open, because they could fill all of
-// them at the same time.
+// TestInitialWindowShrinksWithManyTunnels verifies that the initial
+// flow-control window of streams shrinks when clients have many tunnels open.
+// The clients could otherwise fill all of those windows at the same time.
 func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 	b := NewBudget(1 << 20)
 	done := make(chan struct{})

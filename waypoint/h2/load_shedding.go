@@ -2,9 +2,10 @@ package h2
 
 import "github.com/gowaypoint/gowaypoint/waypoint/message"
 
-// BusyStreams returns the number of a server's streams that are not idle, and
-// how many of them are stalled. A stream is stalled if it has data to send but
-// its peer has accepted none since the previous call.
+// BusyStreams returns the number of streams on a server connection that are not
+// idle, and how many of those are stalled. A stream is stalled if it has data
+// to send but the peer has accepted none since the previous call of
+// BusyStreams.
 func (c *Conn) BusyStreams() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {

@@ -59,19 +59,20 @@ func NewBudget(limit int64) *Budget {
 // until they next return credit.
 func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 
-// Limit returns the budget in bytes.
+// Limit returns the memory limit of b, in bytes.
 func (b *Budget) Limit() int64 { return b.limit.Load() }
 
-// Grown returns the bytes by which the windows of open streams exceed their
-// initial size.
+// Grown returns the total number of bytes by which the receive windows of open
+// streams exceed their initial size.
 func (b *Budget) Grown() int64 { return b.windowGrowthBytes.Load() }
 
-// ScaleWindows adjusts the initial stream window to the number of in-flight
-// requests, so that their windows together use at most a quarter of the limit.
-// The result upTo is the largest number of requests for which the chosen window
-// stays valid. The result usual is true if the window has its normal size,
-// which also stays valid when the number of requests falls. Each connection
-// announces the new window with its next request or response.
+// ScaleWindows sets the initial receive window of streams for the given number
+// of in-flight requests, so that their windows together use at most a quarter
+// of the memory limit. The first result is the largest number of requests for
+// which the chosen window stays valid. The second result is true if the window
+// has its normal size, which also stays valid when the number of requests
+// falls. Each connection announces the new window with its next request or
+// response.
 func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
@@ -89,10 +90,10 @@ func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 // [Options.InitialWindow].
 const normalInitialWindow = 64 << 10
 
-// initialWindow returns the initial stream window, in bytes, for a connection.
-// The argument usual is the connection's configured window, which a nil Budget
-// returns unchanged. The argument client is true if the local side opens the
-// streams.
+// initialWindow returns the initial receive window, in bytes, that a connection
+// should announce for its streams. The first argument is the configured window,
+// which a nil Budget returns unchanged. The second is true for a client
+// connection.
 func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {
@@ -110,8 +111,8 @@ func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 	return size
 }
 
-// addTunnels records that a client opened a tunnel (n = 1) or that one closed
-// (n = -1). It halves or doubles the initial tunnel window if necessary.
+// adjustTunnelCount records that a client opened a tunnel (n = 1) or that one
+// closed (n = -1). It halves or doubles the initial tunnel window if necessary.
 func (b *Budget) adjustTunnelCount(n int64) {
 	if b == nil {
 		return
@@ -131,8 +132,8 @@ func (b *Budget) adjustTunnelCount(n int64) {
 // read.
 func (b *Budget) QueuedBytes() int64 { return b.queuedBytes.Load() }
 
-// reserveWindowGrowth reserves n bytes of window growth. It returns false if
-// the budget has no capacity for them.
+// reserveWindowGrowth reserves n bytes for enlarging a stream's receive window.
+// It returns false if that much memory is not available.
 func (b *Budget) reserveWindowGrowth(n int64) bool {
 	if b == nil {
 		return true

@@ -15,8 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestWindowGrowthRespectsBudget verifies that a stream's window grows when
-// needed, stays within the budget, and is released afterward.
+// TestWindowGrowthRespectsBudget verifies that a stream's receive window grows
+// when needed, that the growth stays within the memory budget, and that the
+// memory is released afterward.
 func TestWindowGrowthRespectsBudget(t *testing.T) {
 	send := func(s *Stream) {
 		readHead(t, s)
@@ -26,7 +27,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	}
 	download := func(b *Budget) {
 		_, client := newConnPair(t, Options{}, Options{Budget: b}, send)
-		client.rttStats.minRTTNanos.Store(int64(time.Second)) // a long RTT, so that the window grows
+		// A long RTT, so that the window grows.
+		client.rttStats.minRTTNanos.Store(int64(time.Second))
 		s := openStream(t, client, getRequest("/"), true)
 		readHead(t, s)
 		if n, _ := readChecksum(t, s); n != 16<<20 {

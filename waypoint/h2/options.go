@@ -191,7 +191,7 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// earnedTokens holds the tokens earned by sending data, which are spent
+	// extraTokens holds the tokens earned by sending data, which are spent
 	// first. They are not capped by burst, because a client that reads a large
 	// download in small reads may respond to one window of DATA with thousands
 	// of WINDOW_UPDATEs before it receives more.
@@ -228,16 +228,17 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // for the stream and one for the connection per read.
 const controlFramesPerDataFrame = 20
 
-// minTokenEarningFrameSize is the minimum size, in bytes, that a DATA frame
-// truncated by the peer's window must have to raise the peer's allowance of
-// control frames. Without this minimum, a peer could cause unlimited work by
-// consuming a large response byte by byte, because each WINDOW_UPDATE of 1
-// would trigger a frame that allows more updates (CVE-2019-9511).
+// minTokenEarningFrameSize applies to a DATA frame that the peer's flow-control
+// window has truncated. Such a frame raises the peer's control frame limit only
+// if it has at least this many bytes. Otherwise a peer could cause unlimited
+// work by reading a large response byte by byte: each WINDOW_UPDATE of 1 would
+// trigger a frame that permits more updates (CVE-2019-9511).
 const minTokenEarningFrameSize = 1 << 10
 
-// maxEarnedTokens caps the control frames that a peer can earn from the DATA
-// sent to it. It is enough for a stream and a connection WINDOW_UPDATE for
-// every 4 KiB of the largest possible window, 2 GiB.
+// maxExtraControlFrames caps the additional control frames that a peer may send
+// in return for the DATA frames that it has been sent. It is enough for a
+// stream and a connection WINDOW_UPDATE for every 4 KiB of the largest possible
+// window, 2 GiB.
 const maxExtraControlFrames = 1 << 20
 
 // chargeControlFrames counts n control frames against the rate limit. If the

@@ -42,14 +42,15 @@ const shrunkWindowSize = defaultMaxFrameSize
 // Below it, goroutine scheduling determines when credit is returned.
 const minRTT = 500 * time.Microsecond
 
-// highRTTThreshold is the round-trip time from which a peer is treated as
-// distant. It is longer than round trips within a data center.
+// highRTTThreshold is the round-trip time at which receive window tuning treats
+// a connection as having high latency. It is longer than round trips within a
+// data center.
 const highRTTThreshold = 2 * time.Millisecond
 
-// maxCreditBatch is the most data, in bytes, that is read from a stream before
-// credit is returned. With a large window, this leaves the peer nearly all of
-// the window, rather than half, while the credit is in transit, and updates
-// remain infrequent.
+// maxCreditBatch is the maximum number of bytes that are read from a stream
+// before a WINDOW_UPDATE is sent. A large window is therefore replenished long
+// before it is half empty, so the peer can keep sending while the update is in
+// transit. Updates still remain infrequent.
 const maxCreditBatch = 256 << 10
 
 // creditAfterRead returns the flow-control credit to send to the peer after a
@@ -149,7 +150,8 @@ func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
 	return want
 }
 
-// releaseGrowth returns the window's growth to the budget when the stream ends.
+// releaseGrowth releases the memory that was reserved from the [Budget] to
+// enlarge this receive window. It is called when the stream ends.
 func (w *recvWindow) releaseGrowth(c *Conn) {
 	c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize))
 	w.size, w.streamEnded = min(w.size, w.initialSize), true
@@ -166,7 +168,8 @@ func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 // are barely affected. Streams that are not being read buffer less data.
 
 // initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
-// connection has announced to its peer. It is guarded by Conn.out.mu.
+// connection has announced to its peer. It is guarded by the lock of the
+// connection's [frameWriter].
 type initialWindowSetting struct {
 	size        int64 // value in the last SETTINGS sent
 	awaitingAck bool  // the peer has not acknowledged size
@@ -186,9 +189,10 @@ func (f *initialWindowSetting) affectsStream(c *Conn, id uint32) bool {
 // headers and a small body.
 const minInitialWindow = 2 << 10
 
-// announceInitialWindow queues a SETTINGS frame if the budget calls for a
-// different initial window and no earlier change awaits acknowledgment. The
-// caller must hold out.mu.
+// announceInitialWindow queues a SETTINGS frame with a new initial stream
+// window if the memory [Budget] requires one. It does nothing while the peer
+// has not acknowledged an earlier change. The caller must hold the lock of the
+// connection's [frameWriter].
 func (c *Conn) announceInitialWindow() {
 	o := &c.out
 	f := &o.initialWindow

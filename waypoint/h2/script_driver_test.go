@@ -314,8 +314,8 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
 }
 
-// nextBlock returns the next n body bytes in a chunk like those that a
-// connection receives.
+// nextBodyBlock returns the next n bytes of the test body in a pooled [chunk],
+// the buffer type that a stream can send without copying.
 func (u *streamDriver) nextBodyBlock(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))

@@ -63,8 +63,9 @@ func patternBytes(from, n int) []byte {
 	return bytes.Repeat(one[:], n/period+1)[:n]
 }
 
-// runPeerLine runs a ">" line of a scene. The line holds a frame in the fixture
-// syntax, a shorthand for a frame, or one of these commands:
+// runPeerLine runs a test script line that starts with ">", which is an action
+// of the remote peer. The line holds a frame in the syntax of testdata/*.txt, a
+// shorthand for a frame, or one of these commands:
 //
 //	stalls, reads   the peer stops or resumes reading
 //	ends            the peer closes its side of the transport

@@ -79,7 +79,7 @@ func (h *sendWindowSharing) updateThresholds(window int64) {
 	h.smallStreamQuota = max(h.mediumQuotaThreshold/100, minSmallStreamQuota)
 }
 
-// sendAllowance returns the number of bytes of the connection's send window
+// usableConnWindow returns the number of bytes of the connection's send window
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold out.mu.
 func (s *Stream) usableConnWindow() int64 {
@@ -101,9 +101,9 @@ func (s *Stream) usableConnWindow() int64 {
 		min(left, h.smallStreamQuota-sent))
 }
 
-// estimatePeerReadBytes updates the estimate of how much of the stream's
-// uncredited data the peer has read. It is called before each write. The caller
-// must hold out.mu.
+// estimatePeerReadBytes estimates how many sent bytes the peer has already read
+// without returning flow-control credit for them, and stores the estimate. It
+// is called before each write. The caller must hold out.mu.
 //
 // In a request-response exchange, new data from the peer shows that it has read
 // the earlier responses. That data may have crossed the latest response in

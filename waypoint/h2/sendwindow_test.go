@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A manualCreditClient is a client that returns stream and connection credit
-// only when the test does so explicitly.
+// A manualCreditClient is an HTTP/2 client that sends WINDOW_UPDATE frames only
+// when the test requests them.
 type manualCreditClient struct {
 	t                    *testing.T
 	server               *Conn
@@ -185,8 +185,9 @@ type autoCreditClient struct {
 	unreadStreams          map[uint32]bool
 }
 
-// startReading returns a client that returns credit for new streams. The
-// stalled streams must already have used their part of the connection window.
+// startReading returns a client that reads new streams and sends WINDOW_UPDATE
+// frames for them automatically. Downloads that were started earlier stay
+// unread, and must already have used their part of the connection window.
 func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
 	r := &autoCreditClient{
 		manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},

@@ -148,9 +148,10 @@ func newStream(c *Conn, id uint32) *Stream {
 // Conn returns the connection that carries the stream.
 func (s *Stream) Conn() *Conn { return s.conn }
 
-// SetNote attaches v to the stream, so that the user of its tunnel can retrieve
-// it with the tunnel's Note method. SetNote must be called before the tunnel is
-// shared with another goroutine.
+// SetNote attaches an arbitrary value to the stream. Code that has only the
+// result of [Stream.Tunnel] can retrieve the value with that tunnel's Note
+// method. SetNote must be called before the tunnel is shared with another
+// goroutine.
 func (s *Stream) SetNote(v any) { s.userData = v }
 
 // Version returns [message.HTTP2].
@@ -324,7 +325,8 @@ func (s *Stream) waitWritable(data bool) error {
 			w.dataBlocked = true
 			w.creditCond.Wait()
 			w.dataBlocked = false
-		case !data && !o.hasBufferSpace() && (o.closing || o.err != nil): // the buffer will never drain
+		case !data && !o.hasBufferSpace() && (o.closing || o.err != nil):
+			// The buffer will never drain.
 			return notSentError(errClosedBeforeSend)
 		case !data && !o.hasBufferSpace():
 			w.waitingForBufferSpace = true
@@ -410,10 +412,11 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 	return err
 }
 
-// tryQueueZeroCopy queues the block b, between the byte slices before and
-// after, as one DATA frame without copying b. It returns false if b is not a
-// large chunk from this package, if the transport has no bulk support, or if
-// the frame exceeds the send windows or the peer's frame size.
+// tryQueueZeroCopy queues one DATA frame whose payload is the buffer b with the
+// given prefix and suffix, without copying b. It returns false if b is not a
+// large buffer received by this package, if the transport is not a
+// [BulkTransport], or if the frame exceeds the send windows or the peer's
+// maximum frame size.
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.out
 	k, ok := b.(*chunk)

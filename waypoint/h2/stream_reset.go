@@ -39,8 +39,8 @@ func (s *Stream) Reset(code message.ResetCode) {
 	}
 }
 
-// resetLater fails the stream's operations immediately, but sends RST_STREAM
-// only after [resetDelay].
+// resetAfterDelay fails the stream's operations immediately, but sends
+// RST_STREAM only after [resetDelay].
 func (s *Stream) resetAfterDelay(code message.ResetCode) {
 	switch old := s.closeFlags.Or(closedReset); {
 	case old&closedBoth == closedBoth:
@@ -138,9 +138,9 @@ const (
 	keepAllAfterReset                  // the complete message, with no error
 )
 
-// failOperations makes all methods of s fail with e, except for reads of the
-// received data that the given resetKeepMode preserves. If rst is true, it
-// queues RST_STREAM as the stream's last frame.
+// failReadsAndWrites makes reads and writes on s fail with the error e. The
+// [resetKeepMode] selects the received data that can still be read. If rst is
+// true, it also queues RST_STREAM as the stream's last frame.
 func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetKeepMode) {
 	r := &s.recv
 	r.mu.Lock()
@@ -228,8 +228,9 @@ type closedStreamHistory struct {
 	localResets, otherCloses streamIDRing
 }
 
-// A streamIDRing is a ring buffer of stream IDs. It holds the streams of two
-// full connections, which is the number that may still have frames in transit.
+// A streamIDRing is a ring buffer of the IDs of recently closed streams. It has
+// space for twice as many streams as a connection can have open, which is the
+// number that may still have frames in transit.
 type streamIDRing struct {
 	ids  []uint32
 	next int

@@ -88,9 +88,11 @@ func TestSendAllowance(t *testing.T) {
 	}
 }
 
-// TestInferPeerReads verifies that data from the peer counts as evidence of
-// reading. The estimate is capped at a third of the window or, if larger, at
-// the largest single credit up to half the window.
+// TestInferPeerReads verifies the estimate of how much sent data the peer has
+// read, which grows when the peer sends data itself. The estimate is capped at
+// a third of the flow-control window. If the peer has sent a larger
+// WINDOW_UPDATE than that, the cap is the size of that update, up to half the
+// window.
 func TestInferPeerReads(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)

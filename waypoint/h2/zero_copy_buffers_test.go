@@ -85,9 +85,10 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 	}
 }
 
-// TestGatherBuffersHeadroomBoundary verifies that a block's partial record and
-// the bytes that follow it are copied into the next block's headroom if they
-// fit exactly, but not if they are one byte longer.
+// TestGatherBuffersHeadroomBoundary verifies the size limit for copying bytes
+// into the free space in front of a zero-copy buffer. Those bytes are the
+// previous buffer's partial TLS record and the bytes that follow it. They must
+// be copied if they fit exactly, but not if they are one byte longer.
 func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 	for _, c := range []struct {
 		beyond, between, trailing int
@@ -127,8 +128,9 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	}
 }
 
-// TestOutputDropsWrittenBlocks verifies that the output keeps no reference to a
-// block after writing it, because another connection may reuse the block.
+// TestOutputDropsWrittenBlocks verifies that the frame writer keeps no
+// reference to a zero-copy buffer after sending it, because another connection
+// may reuse that buffer.
 func TestOutputDropsWrittenBlocks(t *testing.T) {
 	w := newMemoryTransport(func([]byte) {}, nil)
 	var o frameWriter

@@ -83,7 +83,7 @@ func (l *ConnLimit) release() {
 	}
 }
 
-// DrainOptions control how [Acceptor.Drain] shuts down connections.
+// DrainOptions control how [Acceptor.Drain] shuts down HBONE connections.
 type DrainOptions struct {
 	// Grace is how long streams may continue after their connection's GOAWAY.
 	// Zero means no limit.

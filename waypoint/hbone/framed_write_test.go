@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestBlockAndItsFramingAreOneFrame verifies that a block and its chunk framing
-// are sent in one DATA frame if the peer's maximum frame size allows it, and
-// arrive intact otherwise.
+// TestBlockAndItsFramingAreOneFrame verifies that body data and the HTTP/1.1
+// chunk framing around it are sent in a single HTTP/2 DATA frame if the peer's
+// maximum frame size allows it. Otherwise they must still arrive intact.
 func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 	data := bytes.Repeat([]byte("x"), 16<<10)
 	for _, longest := range []uint32{1 << 20, 16 << 10} {

@@ -8,8 +8,9 @@ import (
 	"testing/synctest"
 )
 
-// slowCloseListener fails Accept as soon as Close is called, but Close returns
-// only after release is closed. A TCP listener behaves in the same way.
+// A slowCloseListener is a listener whose Close blocks until the test closes
+// the release channel, although Accept fails as soon as Close is called. A TCP
+// listener can also fail Accept before Close returns.
 type slowCloseListener struct {
 	net.Listener
 	closing, release chan struct{}

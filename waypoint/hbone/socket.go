@@ -28,9 +28,9 @@ type socket struct {
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }
 
-// LimitBuffers makes the kernel buffers of c count against budget. It must be
-// called before c is used. It does nothing unless c is a TCP connection from
-// [FromNetConn].
+// LimitBuffers counts the kernel's socket buffers for c against the given
+// memory budget. It must be called before c is used. It does nothing unless c
+// is a TCP connection from [FromNetConn].
 func LimitBuffers(c message.Conn, budget *sockbuf.Budget) {
 	s, ok := ToNetConn(c).(*socket)
 	if !ok {

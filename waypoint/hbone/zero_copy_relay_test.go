@@ -17,9 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// startRelay starts a proxy that forwards every stream, block by block, to an
-// echo server. It returns a client connection to the proxy and the proxy's
-// budget.
+// startRelay starts a proxy that forwards every HTTP/2 stream to an echo server
+// without copying the body. It returns a client connection to the proxy and the
+// proxy's memory budget.
 func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)
@@ -70,8 +70,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
-// copyBlocksAndReads copies from src to dst, mostly in blocks and occasionally
-// with Read.
+// copyBlocksAndReads copies data from src to dst. It mostly uses the zero-copy
+// ReadBlock method, and occasionally Read.
 func copyBlocksAndReads(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
@@ -105,8 +105,8 @@ func copyBlocksAndReads(dst, src message.Conn) {
 }
 
 // TestRelayedBlocksArriveIntact verifies that bodies arrive intact through a
-// proxy that forwards blocks, for all write sizes and while other streams are
-// being reset.
+// proxy that forwards them without copying. It covers writes of all sizes,
+// while other streams are being reset.
 func TestRelayedBlocksArriveIntact(t *testing.T) {
 	client, budget := startRelay(t, h2.Options{MaxFrameSize: 1 << 20})
 	const streams, size = 12, 3 << 20

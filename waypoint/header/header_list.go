@@ -110,7 +110,8 @@ func (f *Fields) First(id ID) (value string, ok bool) { return f.Value(id), f.pr
 // Has reports whether f contains the well-known header id.
 func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 
-// HasAny reports whether f contains any of the headers in names.
+// HasAny reports whether f contains at least one of the well-known headers in
+// the given set.
 func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
 // Take removes all values of a well-known header and returns the first, or ""

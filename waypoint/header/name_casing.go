@@ -32,9 +32,9 @@ func NewNameCasing(properOthers bool) *NameCasing {
 	return &NameCasing{original: map[string]string{}, properCase: properOthers}
 }
 
-// Add records the original spelling of a header name. The argument lower is the
-// name in lower case, and the argument written is the name as it was received.
-// As in Envoy, the first spelling of a repeated name is used.
+// Add records the original spelling of a header name. The first argument is the
+// name in lowercase, and the second is the name as it was received. As in
+// Envoy, the first spelling of a repeated name is used.
 func (s *NameCasing) Add(lower, written string) {
 	if _, ok := s.original[lower]; !ok {
 		s.original[lower] = written

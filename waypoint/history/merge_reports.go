@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// MergeReports combines the reports of several replicas. It adds their counts
-// and takes the highest P99. Replicas sample at different moments, so their
-// points are aligned to within one step.
+// MergeReports combines the traffic histories of several waypoint replicas. It
+// adds their request counts and uses the highest P99 latency. Replicas sample
+// at different moments, so their data points are aligned only to within one
+// sampling interval.
 func MergeReports(reports []Report) *Report {
 	merged := &Report{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {

@@ -41,7 +41,8 @@ type Point struct {
 	P99 uint32 `json:"p99_us,omitempty"`
 }
 
-// A Series is the history of one Service.
+// A Series holds the recent traffic statistics of one Service, with one point
+// per [SampleInterval], and the times of its configuration changes.
 type Series struct {
 	// Points are in chronological order, and the last one ends at [Report.End].
 	Points []Point `json:"points"`
@@ -62,9 +63,9 @@ type Report struct {
 	Services map[string]Series `json:"services"`
 }
 
-// A Recorder collects the history of all Services. The zero value is ready to
-// use, and its methods are safe for concurrent use. Observe does nothing on a
-// nil Recorder.
+// A Recorder collects recent request counts, error counts and latencies for all
+// Services. The zero value is ready to use, and its methods are safe for
+// concurrent use. Observe does nothing on a nil Recorder.
 type Recorder struct {
 	mu                sync.Mutex
 	services          map[string]*serviceCounters
@@ -74,8 +75,9 @@ type Recorder struct {
 	closed            bool
 }
 
-// Observe records a completed request or TCP session. The caller passes the
-// same handle for all telemetry records of one filter chain.
+// Observe counts the completed request or TCP session r in the traffic history
+// of its Service. The handle caches the lookup of that Service, so the caller
+// must use the same handle for all traffic of one filter chain.
 func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
 	if h == nil {
 		return
@@ -121,8 +123,9 @@ func (h *Recorder) countersForChain(chain string) *serviceCounters {
 	return s
 }
 
-// sampleAllServices appends a point to every Service, and drops the Services
-// whose whole history is empty.
+// sampleAllServices ends the current sampling interval by adding a data point
+// to the traffic history of every Service. It stops tracking the Services that
+// have had no traffic during the retained history.
 func (h *Recorder) sampleAllServices() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -141,7 +144,8 @@ func (h *Recorder) sampleAllServices() {
 	}
 }
 
-// IsEmpty reports whether no Service has a history.
+// IsEmpty reports whether the Recorder holds no traffic history for any
+// Service.
 func (h *Recorder) IsEmpty() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -205,9 +205,9 @@ func addJitter(d time.Duration, fraction float64) time.Duration {
 // maxBackoff limits the delay between attempts to renew a certificate. It
 // matches Envoy's limit for reconnecting to its SDS server.
 //
-// maxStartupBackoff is the lower limit that applies while the CA is unreachable
-// and the pod has no certificate yet. Such a pod serves no traffic, and an
-// unreachable CA cannot be overloaded. The limit lets the pod become ready
+// maxStartupBackoff replaces maxBackoff while the CA is unreachable and the pod
+// has no certificate yet. It is shorter because such a pod serves no traffic,
+// and an unreachable CA cannot be overloaded. It lets the pod become ready
 // within three seconds of the CA's return.
 const (
 	maxBackoff        = 30 * time.Second

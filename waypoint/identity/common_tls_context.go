@@ -34,10 +34,10 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 	return sec.certificate, nil
 }
 
-// A verifierSource provides the current verifier of a TLS context. If the
-// context refers to a secret, its default validation context is merged with the
-// secret's current version. As in Envoy, the secret's scalar fields take
-// precedence and lists are concatenated.
+// A verifierSource provides the current settings for verifying peer
+// certificates in a TLS context. If the context refers to an SDS secret, its
+// default validation context is merged with the secret's current version. As in
+// Envoy, the secret's scalar fields take precedence and lists are concatenated.
 type verifierSource struct {
 	rootDir        string
 	fieldPath      string
@@ -94,9 +94,10 @@ func (r *verifierSource) mergeSecret(sec *secret) (*peerVerifier, error) {
 
 const commonFieldPath = "common_tls_context"
 
-// compileCommonContext compiles ctx and marks the secrets that it refers to as
-// required. outer is the upstream or downstream context that contains ctx, and
-// is checked for unsupported fields.
+// compileCommonContext compiles the CommonTlsContext ctx and marks the SDS
+// secrets that it refers to as required. The first argument is the upstream or
+// downstream TLS context that contains ctx, and is checked for unsupported
+// fields.
 func (s *Store) compileCommonContext(
 	outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool,
 ) (*commonTLSContext, error) {
@@ -210,8 +211,9 @@ func (c *commonTLSContext) Ready() error {
 	return errors.Join(errs...)
 }
 
-// selectCertificate returns the first local certificate for which supports
-// returns nil. If the peer supports none of them, it returns the first
+// selectCertificate chooses the local certificate to present in a handshake. It
+// returns the first one that the peer supports, which the callback indicates by
+// returning nil. If the peer supports none, it returns the first configured
 // certificate.
 func (c *commonTLSContext) selectCertificate(
 	supports func(*tls.Certificate) error,

@@ -147,8 +147,8 @@ func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	return runUntilCleanup(t, testutil.Must(NewSource(cfg)), store)
 }
 
-// runUntilCleanup runs src in the background until the test ends, and returns
-// store.
+// runUntilCleanup runs the certificate source src in the background until the
+// test ends. It returns the given Store, which src keeps updated.
 func runUntilCleanup(t *testing.T, src Source, store *Store) *Store {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -38,8 +38,8 @@ func newFileWatcher(debounce time.Duration, log *slog.Logger) *fileWatcher {
 }
 
 // watch registers fn to be called after any change in the directory of one of
-// the paths, and at each resync. fn runs on the watcher's goroutine and must
-// itself determine whether the contents have changed.
+// the paths, and also every fileResyncInterval. fn runs on the watcher's
+// goroutine and must itself determine whether the files have changed.
 func (w *fileWatcher) watch(paths []string, fn func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -62,10 +62,10 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 	w.watchDirectories()
 }
 
-// addDirs adds all watched directories to inotify. Adding a directory again is
-// harmless, and is necessary if it did not exist before or was replaced. A
-// directory that cannot be added is covered by the periodic resync. The caller
-// must hold w.mu.
+// watchDirectories adds all watched directories to inotify. Adding a directory
+// again is harmless, and is necessary if it did not exist before or was
+// replaced. A directory that cannot be added is covered by the periodic resync.
+// The caller must hold w.mu.
 func (w *fileWatcher) watchDirectories() {
 	if w.inotify == nil || w.closed {
 		return

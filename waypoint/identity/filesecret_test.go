@@ -181,9 +181,10 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	}
 }
 
-// TestOutputCertsAreNotTreatedAsMounted verifies that files that an earlier
-// process wrote to ./etc/certs are not treated as mounted, however OUTPUT_CERTS
-// spells that directory. Such files would never be renewed.
+// TestOutputCertsAreNotTreatedAsMounted covers certificates that an earlier
+// proxy process wrote to ./etc/certs because OUTPUT_CERTS names that directory.
+// They must not be mistaken for mounted certificates, which the proxy never
+// renews. That applies to every spelling of the path.
 func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
 	root := t.TempDir()
 	t.Chdir(root)

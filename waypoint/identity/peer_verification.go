@@ -161,8 +161,8 @@ func (v *peerVerifier) setCertificatePins(path string, ctx *tlsv3.CertificateVal
 	return nil
 }
 
-// hasCAOrPin reports whether v has a trusted CA or a pin. Without either, Envoy
-// accepts every certificate.
+// hasCAOrPin reports whether v has a trusted CA or a pinned certificate or
+// public key hash. Without any of these, Envoy accepts every certificate.
 func (v *peerVerifier) hasCAOrPin() bool {
 	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
 }
@@ -222,8 +222,9 @@ func (v *peerVerifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	return err
 }
 
-// findValidPath returns a path from the leaf of chain to a trust anchor that
-// satisfies the key usage, the depth limit and the revocation lists.
+// findValidPath builds a certification path from the leaf of the given chain to
+// a trusted root. The path must satisfy the extended key usage, the maximum
+// depth and the revocation lists.
 func (v *peerVerifier) findValidPath(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time,
 ) ([]*x509.Certificate, error) {

@@ -260,8 +260,9 @@ func TestCertificateRequestLogging(t *testing.T) {
 	})
 }
 
-// TestCancelStopsCertificateRequests verifies that a canceled source sends no
-// more requests and logs nothing, regardless of where it was waiting.
+// TestCancelStopsCertificateRequests verifies that after its context is
+// canceled, the certificate renewal loop sends no more requests to the CA and
+// logs nothing. That applies at every point where the loop can be waiting.
 func TestCancelStopsCertificateRequests(t *testing.T) {
 	for name, prepare := range map[string]func(*fakeCAServer){
 		"for an answer":    func(ca *fakeCAServer) { ca.delay = time.Hour },

@@ -86,9 +86,9 @@ func addSDSHint(err error) error {
 	return err
 }
 
-// streamSecret subscribes to the named secret and calls apply for each version
-// until the stream fails. applied reports whether at least one version was
-// accepted.
+// streamSecret subscribes to the named secret on an SDS server and passes each
+// version to the callback until the stream fails. The boolean result reports
+// whether the callback accepted at least one version.
 func (s *sdsSource) streamSecret(
 	ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error,
 ) (applied bool, err error) {

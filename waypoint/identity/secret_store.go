@@ -84,9 +84,10 @@ func NewStore(o StoreOptions) *Store {
 // Close stops watching files. The stored secrets remain readable.
 func (s *Store) Close() { s.watcher.close() }
 
-// getOrCreateEntry returns the entry for name, creating it if necessary. If
-// required is true, it marks the secret as required. A file-based secret is
-// loaded and watched from the first time that it is required.
+// getOrCreateEntry returns the entry for the named secret, creating it if
+// necessary. The boolean argument marks the secret as needed by a TLS context.
+// A file-based secret is loaded and watched from the first time that it is
+// marked.
 func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
 	s.mu.Lock()
 	e := s.entryLocked(name)
@@ -210,8 +211,9 @@ func (s *Store) RetainXDSSecrets(names []string) {
 	}
 }
 
-// announceSecretVersion logs the skipped roots of the new version sec and
-// notifies subscribers. The caller must not hold s.mu.
+// announceSecretVersion notifies the store's subscribers that sec is the new
+// version of a secret. It also logs any root certificates in sec that could not
+// be parsed. The caller must not hold s.mu.
 func (s *Store) announceSecretVersion(sec *secret) {
 	for _, c := range sec.skippedRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",

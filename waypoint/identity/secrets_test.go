@@ -25,8 +25,9 @@ func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 	return m
 }
 
-// recordNotifications subscribes to s. The returned wantNotified function
-// checks the secret names that s has reported since its previous call.
+// recordNotifications subscribes to secret changes in s. The first returned
+// function verifies that the given secrets, by name, are those that have
+// changed since its previous call.
 func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...string), cancel func()) {
 	var got []string
 	cancel = s.Subscribe(func(name string) {
@@ -178,8 +179,10 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	}
 }
 
-// TestContentVersionIsStable verifies that the version of a local secret is the
-// same in every process and depends on the boundaries between its parts.
+// TestContentVersionIsStable verifies that the version string derived from a
+// secret's content is the same in every process. It also verifies that the same
+// bytes give a different version if they are split differently among the
+// inputs.
 func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
 	if got := contentVersion([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {

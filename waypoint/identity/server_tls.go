@@ -103,9 +103,10 @@ func (c *ServerContext) VerifySettings() VerifySettings {
 	return VerifySettings{c, v}
 }
 
-// VerifyEstablished returns an error if c would reject the handshake that
-// produced cs. Certificates are checked as of the time of that handshake,
-// because a connection may outlive its certificate.
+// VerifyEstablished checks an open connection, whose TLS state is cs, against
+// the current settings and trust bundle of c. It returns an error if c would
+// now reject that client. Certificate validity is checked as of the given
+// handshake time, because a connection may outlive its certificate.
 func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time.Time) error {
 	switch {
 	case c.requireSNI && cs.ServerName == "":

@@ -78,10 +78,10 @@ type cachedContext[C any] struct {
 	lastUsed time.Time
 }
 
-// getOrCompile returns the context cached under key, and calls compile if there
-// is none. Errors are not cached. A context that fails to compile fails on
-// every call, so its listener accepts no connections and its cluster opens
-// none.
+// getOrCompile returns the TLS context cached under key, and runs the callback
+// to compile it if there is none. Errors are not cached. A context that fails
+// to compile fails on every call, so its listener accepts no connections and
+// its cluster opens none.
 func (s *keyedCache[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

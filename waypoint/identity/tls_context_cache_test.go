@@ -18,8 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestContextCacheRetention verifies that a context is compiled once per key
-// and is kept for an hour after its last use. Errors are not cached.
+// TestContextCacheRetention verifies that a TLS context is compiled once per
+// cache key and is kept for an hour after its last use. Errors are not cached.
 func TestContextCacheRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &ContextCache{Store: NewStore(StoreOptions{})}
@@ -125,8 +125,8 @@ func TestCompliancePolicyCipherSuites(t *testing.T) {
 	}
 }
 
-// TestClientContextVerifiesServer verifies which completed handshakes a client
-// context accepts.
+// TestClientContextVerifiesServer verifies that an upstream TLS context accepts
+// or rejects a server based on the state of the completed handshake.
 func TestClientContextVerifiesServer(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
@@ -278,9 +278,10 @@ func TestClientCertificateSelection(t *testing.T) {
 	}
 }
 
-// TestValidationContextMergesSecret verifies that a secret is merged with the
-// context that refers to it once per version, and that merging does not modify
-// the context.
+// TestValidationContextMergesSecret verifies that a validation context from SDS
+// is merged with the default validation context of a TLS context. The merge
+// must happen only once per version of the secret, and must not modify the TLS
+// context.
 func TestValidationContextMergesSecret(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})

@@ -40,9 +40,10 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 	return d[id.Host]
 }
 
-// SetAnchors replaces the PEM roots that the certificate's issuer provided. The
-// trust bundle "ROOTCA" consists of these roots and the extra anchors. On
-// error, the previous bundle is kept.
+// SetAnchors replaces the PEM root certificates that the issuer of the workload
+// certificate has provided. The trust bundle "ROOTCA" consists of these roots
+// and those set with [Store.SetExtraAnchors]. On error, the previous bundle is
+// kept.
 func (s *Store) SetAnchors(pem []byte) error {
 	// updateTrustBundle would treat empty data as roots that have not arrived
 	// yet.
@@ -109,8 +110,8 @@ func (s *Store) SetCRL(pem []byte) error {
 // updateTrustBundle modifies the inputs of the ROOTCA trust bundle with the
 // given callback, and rebuilds the bundle. If the result does not parse, it
 // discards the change and returns an error. The bundle is created only after
-// the issuer's roots have arrived, because extra anchors do not establish trust
-// in the mesh by themselves.
+// the roots of the workload's CA have arrived, because the additional roots
+// from the mesh configuration are not sufficient to trust the mesh.
 func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	s.mu.Lock()
 	t := s.trustInputs

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// A verifyCache records the certificate chains that have been verified against
-// a verifier's trust anchors. It is keyed by a hash of all bytes of the chain.
-// Workloads reconnect many times with a certificate that lives for a day, and
-// checking its signature was a sixth of the cost of a handshake.
+// A verifiedChainCache records the certificate chains that have been verified
+// against a verifier's trust anchors. It is keyed by a hash of all bytes of the
+// chain. Workloads reconnect many times with a certificate that lives for a
+// day, and checking its signature was a sixth of the cost of a handshake.
 //
 // The cache holds facts about certificates, which are public, and none about
 // peers. Every handshake still proves that the peer has the private key, and
@@ -27,9 +27,9 @@ type verifiedChainCache struct {
 	chains map[chainKey]validityPeriod
 }
 
-// maxCachedChains limits the number of entries in a verifyCache. A full cache
-// uses half a megabyte and covers as many identities as connect to a waypoint
-// in a day.
+// maxCachedChains limits the number of entries in a verifiedChainCache. A full
+// cache uses half a megabyte and covers as many identities as connect to a
+// waypoint in a day.
 const maxCachedChains = 4096
 
 // A chainKey is the hash of a certificate chain and the extended key usage that

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestVerifyCache verifies that an accepted chain is served from the cache only
-// while its certificates are valid, for the same verifier and key usage, and if
-// it is byte-for-byte identical.
+// TestVerifyCache verifies when the cached result of verifying a certificate
+// chain is reused. The chain must be byte-for-byte identical, its certificates
+// must still be valid, and the trust settings and key usage must be the same.
 func TestVerifyCache(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)

@@ -44,8 +44,9 @@ type bodyFormat struct {
 	contentType string
 }
 
-// Compile compiles c, and returns notes about the settings that it ignores. It
-// returns a nil Rewriter if c is nil.
+// Compile compiles the local_reply_config c of an HTTP connection manager. It
+// also returns a warning for each setting that it ignores. It returns a nil
+// Rewriter if c is nil.
 func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, error) {
 	if c == nil {
 		return nil, nil, nil

@@ -59,13 +59,13 @@ func NewFairShare(connections func() []Connection) *FairShare {
 	return &FairShare{listConnections: connections}
 }
 
-// tunnelRecountInterval is how long a count of tunnels stays valid. It is also
-// how long a client must have read nothing for its tunnel to be considered
-// stalled.
+// tunnelRecountInterval is how long a count of each client's busy tunnels is
+// reused. A tunnel is also considered stalled if its client has read nothing
+// for this long.
 const tunnelRecountInterval = 250 * time.Millisecond
 
-// recountLocked counts the busy tunnels of all connections and clients, and
-// rebuilds s.connsOverFairShare. The caller must hold s.mu.
+// recountTunnelsLocked counts the busy tunnels of all connections and clients,
+// and rebuilds s.connsOverFairShare. The caller must hold s.mu.
 func (s *FairShare) recountTunnelsLocked() {
 	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
@@ -116,11 +116,13 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 	l.client.busyStreams++
 }
 
-// isBelowFairShareLocked reports whether the connection with the remote address
-// requester may evict a tunnel of the connection victim, which belongs to the
-// busiest client. That is allowed if the requester's client has fewer than half
-// as many busy tunnels as the busiest client. If both connections belong to the
-// same client, the connections are compared instead. The caller must hold s.mu.
+// isBelowFairShareLocked reports whether a connection that needs memory may
+// evict a tunnel of the busiest client. The first argument is the remote
+// address of the connection that needs memory, and the last is the connection
+// that would lose a tunnel. Eviction is allowed if the requesting client has
+// fewer than half as many busy tunnels as the busiest client. If both
+// connections belong to the same client, the two connections are compared
+// instead. The caller must hold s.mu.
 func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.conns[requester]; l != nil { // otherwise it has just connected
@@ -131,11 +133,12 @@ func (s *FairShare) isBelowFairShareLocked(requester netip.AddrPort, busiest *cl
 	return 2*mine < theirs
 }
 
-// EvictTunnelFor resets a tunnel of the busiest client to make room for new
-// work, and reports whether it did. requester is the remote address of the
-// connection that has the new work. A stalled tunnel is reset if the busiest
-// client has one. Otherwise, a tunnel is evicted only from a client or
-// connection with more than twice as many busy tunnels as the requester.
+// EvictTunnelFor resets a tunnel of the busiest client to free memory for a new
+// request or session, and reports whether it did. The argument is the remote
+// address of the connection that needs the memory. A tunnel whose client has
+// stopped reading is reset if the busiest client has one. Otherwise, a tunnel
+// is evicted only from a client or connection with more than twice as many busy
+// tunnels as the requesting one.
 func (s *FairShare) EvictTunnelFor(requester netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
@@ -208,8 +211,8 @@ func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad
 	return busiest, victim
 }
 
-// evictOneLocked resets one tunnel of the given connection. It returns false if
-// the connection no longer has a busy tunnel. The caller must hold s.mu.
+// evictTunnelLocked resets one tunnel of the given connection. It returns false
+// if the connection no longer has a busy tunnel. The caller must hold s.mu.
 func (s *FairShare) evictTunnelLocked(victim *connLoad) bool {
 	if !victim.Tunnels.ShedStream() {
 		victim.client.busyStreams -= victim.busyStreams

@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestStacksCountBeforeTheNextCollection verifies that the stacks of tunnels
-// opened since the last collection reduce the allowance for requests.
+// TestStacksCountBeforeTheNextCollection verifies that the goroutine stacks of
+// new tunnels reduce the memory available for new requests, even before the
+// next garbage collection.
 func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	const limit, cost, tunnels = 512 << 20, 32 << 10, 2000
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
@@ -39,7 +40,8 @@ func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	}
 }
 
-// waitWithDeepStack calls wait with about kib KiB of stack in use.
+// waitWithDeepStack calls the given function while the goroutine uses about kib
+// KiB of stack.
 func waitWithDeepStack(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {

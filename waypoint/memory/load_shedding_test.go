@@ -2,8 +2,8 @@ package memory
 
 import "testing"
 
-// TestSheddingWithoutWorkKinds verifies that a Monitor can be over its limit
-// before any kind of work is registered.
+// TestSheddingWithoutWorkKinds verifies that a Monitor handles an exceeded
+// memory limit even before [Monitor.AddWorkKind] has been called.
 func TestSheddingWithoutWorkKinds(t *testing.T) {
 	m := NewMonitor(Options{Limit: 1, FairShare: NewFairShare(func() []Connection { return nil })})
 	m.mu.Lock()

@@ -54,8 +54,9 @@ const (
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// RecordParkedTunnels records that n tunnels have released their goroutines or
-// have closed. Once enough have done so, it schedules a release of memory.
+// RecordParkedTunnels records that n tunnels have closed, or have released
+// their goroutines because they are idle. After enough such tunnels, it
+// schedules the return of free memory to the operating system.
 func (g *Reclaimer) RecordParkedTunnels(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,8 +67,9 @@ func (g *Reclaimer) RecordParkedTunnels(n int) {
 
 // RecordConfigLoad records that a configuration became active, with its compile
 // time and the size of the received resources in bytes. A large or slow update
-// schedules a garbage collection. The first configuration always schedules a
-// release of memory, because the process has just started.
+// schedules a garbage collection. After the first configuration, free memory is
+// always returned to the operating system, because the process has just
+// started.
 func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -79,11 +81,11 @@ func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 	}
 }
 
-// scheduleCollectLocked schedules a prompt collection after a heavy update, so
-// that it does not run during the next update. Memory is returned to the
-// operating system only if no other heavy update follows within
-// maxReleaseDelay, because that update would have to allocate it again. The
-// caller must hold g.mu.
+// scheduleGCLocked schedules a garbage collection shortly after a large or slow
+// configuration update, so that it does not run during the next update. Memory
+// is returned to the operating system only if no other such update follows
+// within maxReleaseDelay, because that update would have to allocate it again.
+// The caller must hold g.mu.
 func (g *Reclaimer) scheduleGCLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true

@@ -54,8 +54,8 @@ func Limit() int64 {
 	return 0
 }
 
-// A Monitor tracks the memory use of the process and decides whether new work
-// may start. It is safe for concurrent use.
+// A Monitor tracks the memory use of the process and decides whether new
+// requests and TCP sessions may start. It is safe for concurrent use.
 type Monitor struct {
 	opts         Options
 	maxLiveBytes int64 // maxLiveMemoryFraction of the limit
@@ -96,8 +96,9 @@ type WorkKind struct {
 	monitor      *Monitor
 	inFlight     *atomic.Int64
 	bytesPerUnit int64
-	// olderInFlight and newerInFlight are values of inFlight taken at least
-	// memoryRampUpTime apart. sampledAt is the time of newerInFlight.
+	// olderInFlightSample and newerInFlightSample are values of inFlight taken
+	// at least memoryRampUpTime apart. sampledAt is the time of
+	// newerInFlightSample.
 	olderInFlightSample, newerInFlightSample int64
 	sampledAt                                time.Time
 	maxInFlight                              atomic.Int64 // the most that fits in memory
@@ -135,9 +136,9 @@ func (m *Monitor) SetLimit(limit int64) {
 }
 
 // AddWorkKind registers a kind of work, such as HTTP requests or TCP sessions,
-// for admission control. The argument cost is the maximum memory use of one
-// unit, in bytes. inFlight is the number of units in flight, which the caller
-// maintains.
+// that the Monitor rejects when memory is low. The first argument is the
+// maximum memory use of one request or session, in bytes. The second is the
+// number currently in flight, which the caller maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureThreshold: math.MaxInt64}
 	k.maxInFlight.Store(math.MaxInt64)
@@ -167,9 +168,9 @@ func (m *Monitor) MeasureAfterEachGC() {
 // the next garbage collection.
 func (m *Monitor) Close() { m.closed.Store(true) }
 
-// measureLocked reads the amount of live memory, recomputes the allowance of
-// each kind of work, and sheds load if too much is live. The caller must hold
-// m.mu.
+// measureMemoryLocked reads the amount of live memory and recomputes how many
+// requests or sessions of each [WorkKind] fit in memory. It starts resetting
+// tunnels if too much memory is in use. The caller must hold m.mu.
 func (m *Monitor) measureMemoryLocked() {
 	if m.opts.Limit > 0 {
 		metrics.Read(m.runtimeMetrics)
@@ -197,20 +198,21 @@ func (m *Monitor) measureMemoryLocked() {
 	m.notifyWorkLocked()
 }
 
-// minRemeasureHeadroom is the smallest allowance, in units of work, for which
-// memory is measured again when half of it has been used. Remeasuring is
-// necessary because stacks grow without triggering a collection. The stacks of
-// 2,000 new tunnels use a third of a small pod's memory.
+// minRemeasureHeadroom controls memory measurements between garbage
+// collections. If at least this many more requests or sessions fit in memory,
+// the Monitor measures again when half of them have started. That is necessary
+// because goroutine stacks grow without triggering a garbage collection. The
+// stacks of 2,000 new tunnels use a third of a small pod's memory.
 const minRemeasureHeadroom = 64
 
-// memoryRampUpTime is how long new work may take to reach its full memory use.
-// Until then, its maximum cost is counted in addition to the measured live
-// memory.
+// memoryRampUpTime is how long a new request or session may take to reach its
+// full memory use. Until then, its maximum memory use is added to the measured
+// live memory.
 const memoryRampUpTime = time.Second
 
-// recentlyStarted estimates how many of the inFlight units started so recently
-// that they may not have reached their full memory use. The caller must hold
-// the Monitor's lock.
+// recentlyStartedCount estimates how many of the given number of in-flight
+// requests or sessions are too new to have reached their full memory use. The
+// caller must hold the Monitor's lock.
 func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(k.sampledAt) >= memoryRampUpTime {
 		k.olderInFlightSample, k.newerInFlightSample, k.sampledAt = k.newerInFlightSample, inFlight, now
@@ -218,8 +220,8 @@ func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
 	return max(inFlight-k.olderInFlightSample, 0)
 }
 
-// updateGCLimit sets the garbage collector's memory limit according to live,
-// the number of live bytes.
+// updateGCLimit sets the garbage collector's memory limit based on the given
+// number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
 	limit := int64(gcLimitFraction * float64(m.opts.Limit))
 	if live > m.maxLiveBytes {
@@ -234,9 +236,9 @@ func (m *Monitor) updateGCLimit(live int64) {
 	}
 }
 
-// shedLocked starts resetting tunnels because live memory exceeds the maximum
-// by excessBytes. The argument work is the total number of in-flight units of
-// work. The caller must hold m.mu.
+// shedLoadLocked starts resetting tunnels because live memory exceeds the
+// maximum by excessBytes. The second argument is the total number of requests
+// and sessions in flight. The caller must hold m.mu.
 func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	if work == 0 { // m.workKinds may still be empty
 		return
@@ -256,12 +258,14 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}()
 }
 
-// workRecheckInterval is how often Options.OnWorkChange is called again while
-// that callback needs to be notified of a drop in in-flight work.
+// workRecheckInterval is how often Options.OnWorkChange is called while that
+// callback is waiting for the number of in-flight requests and sessions to
+// fall.
 const workRecheckInterval = time.Second
 
-// notifyWorkLocked calls Options.OnWorkChange with the total in-flight work,
-// and updates the fast path limit of each kind. The caller must hold m.mu.
+// notifyWorkLocked passes the total number of in-flight requests and sessions
+// to Options.OnWorkChange. For each [WorkKind], it also updates the count up to
+// which work is admitted without measuring memory. The caller must hold m.mu.
 func (m *Monitor) notifyWorkLocked() {
 	work := int64(0)
 	for _, k := range m.workKinds {
@@ -282,20 +286,21 @@ func (m *Monitor) notifyWorkLocked() {
 	}
 }
 
-// Admit reports whether a unit of work that has just started may proceed. n is
-// the in-flight count of this kind, including the new unit. client is the
-// remote address of the connection that the work arrived on.
+// Admit reports whether there is enough memory for a request or session that
+// has just started. n is the number of this kind in flight, including the new
+// one. The address is the remote address of the connection that it arrived on.
 func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
 	return k == nil || n <= k.fastPathLimit.Load() || k.admitSlow(client)
 }
 
-// forcedGCDelayFactor sets the minimum time between forced collections, as a
-// multiple of the duration of the last one.
+// forcedGCDelayFactor sets the minimum time between forced garbage collections,
+// as a multiple of the duration of the last one.
 const forcedGCDelayFactor = 20
 
-// admitSlow is the slow path of Admit. If memory is exhausted, one caller
-// forces a garbage collection. Concurrent callers do not wait for it, because
-// they would accumulate more memory than it frees.
+// admitSlow decides whether to admit a request or session when [WorkKind.Admit]
+// cannot decide from the in-flight count alone. If memory is exhausted, one
+// caller forces a garbage collection. Concurrent callers do not wait for it,
+// because they would accumulate more memory than it frees.
 func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {
@@ -312,8 +317,8 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictTunnelFor(client)
 }
 
-// fitsInMemory reports whether the in-flight work of this kind is within its
-// allowance.
+// fitsInMemory reports whether the number of in-flight requests or sessions of
+// this kind is within the maximum that fits in memory.
 func (k *WorkKind) fitsInMemory() bool { return k.inFlight.Load() <= k.maxInFlight.Load() }
 
 // tryForceGC runs a garbage collection, measures memory again, and returns

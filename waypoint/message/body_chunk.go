@@ -34,9 +34,9 @@ var (
 	chunkPools [len(chunkSizes)]sync.Pool
 )
 
-// ReadChunk calls read once with the smallest pooled buffer that holds size
-// bytes, or with the largest buffer if none does. It returns a Chunk even if
-// read fails.
+// ReadChunk calls the given read function once and returns the data as a Chunk.
+// It reads into the smallest pooled buffer that holds size bytes, or into the
+// largest if none does. It returns a Chunk even if the read fails.
 func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 	i, _ := slices.BinarySearch(chunkSizes[:], size)
 	i = min(i, len(chunkSizes)-1)
@@ -48,9 +48,10 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 	return Chunk{Bytes: (*buf)[:n], buf: buf}, err
 }
 
-// ReadBlockChunk waits for a block of at most limit bytes and returns it as a
-// Chunk. It returns false if the BlockReader is nil, has no block or fails. The
-// caller must then use Read, which also reports the error.
+// ReadBlockChunk waits for up to limit bytes from the given reader and returns
+// them as a Chunk, without copying. It returns false if the reader is nil,
+// cannot provide the bytes without copying, or fails. The caller must then use
+// Read, which also reports the error.
 func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {

@@ -28,9 +28,9 @@ func (w *recordingBlockWriter) WriteBlock(b Block) error {
 	return nil
 }
 
-// TestChunkForwardsBlockWithoutCopy verifies that a block is forwarded as a
-// block unless a filter has replaced its bytes, and that it is freed exactly
-// once in both cases.
+// TestChunkForwardsBlockWithoutCopy verifies that a received buffer is
+// forwarded without copying unless a filter has replaced its bytes. In both
+// cases the buffer must be freed exactly once.
 func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
 	for want, filter := range map[string]func([]byte) []byte{
 		"[body]": func(p []byte) []byte { return p },

@@ -7,8 +7,8 @@ import (
 )
 
 // Cookie returns the first value of the named cookie, without surrounding
-// quotes. The result more is true if the cookie has further values, and ok is
-// true if the cookie is present.
+// quotes. The second result reports whether the cookie has further values, and
+// the third whether it is present.
 func (h *Head) Cookie(name string) (value string, more, ok bool) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)

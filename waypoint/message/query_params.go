@@ -6,11 +6,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// QueryParam returns the first value of the named query parameter. The result
-// more is true if the parameter has further values, and ok is true if the
-// parameter is present.
+// QueryParam returns the first value of the named query parameter. The second
+// result reports whether the parameter has further values, and the third
+// whether it is present.
 //
-// Names and values pass through the decode function, which is [NoDecode] or
+// Names and values are decoded with the given function, which is [NoDecode] or
 // [PercentDecode]. Envoy's routes compare the raw query, while its filters
 // compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {

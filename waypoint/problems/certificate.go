@@ -21,8 +21,9 @@ type CertificateMonitor struct {
 	Started time.Time // when the waypoint started
 }
 
-// renewalWarningDivisor determines when a missing renewal is first reported,
-// which is when 1/warnLifetimeDivisor of the certificate's lifetime remains.
+// renewalWarningDivisor determines when a certificate that has not been renewed
+// is first reported as a problem. That happens when its remaining validity
+// falls to its lifetime divided by this number.
 const renewalWarningDivisor = 4
 
 // unreadyBeforeExpiry is how long before its certificate expires a pod reports

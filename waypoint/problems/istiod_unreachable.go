@@ -11,9 +11,9 @@ import (
 // or to accept a reconnection, before a problem is reported.
 const controlPlaneGrace = 5 * time.Second
 
-// IstiodSource returns a [Source] that reports when client cannot reach istiod.
-// started is the waypoint's start time, and serving reports whether the
-// waypoint has a configuration.
+// IstiodSource returns a [Source] that reports a problem while the given xDS
+// client cannot reach istiod. The time argument is the waypoint's start time.
+// The callback reports whether the waypoint has a configuration to serve.
 func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bool) Source {
 	return func() []Problem {
 		st := client.Status()

@@ -10,8 +10,8 @@ import (
 // CPU.
 type Notifier chan struct{}
 
-// NewNotifier returns a new Notifier, for example to share between [New] and
-// the sources.
+// NewNotifier returns a new Notifier. It is typically passed both to [New] and
+// to each [Source], which uses it to signal a new problem.
 func NewNotifier() Notifier { return make(Notifier, 1) }
 
 // Notify wakes the goroutine that waits on b, for example because a problem may

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestRunPollsOnlyWhenNeeded verifies that sources are not polled while there
-// is no problem. After a notification or when a problem becomes active, they
-// are polled every second until it is resolved.
+// TestRunPollsOnlyWhenNeeded verifies that List.Run does not poll for problems
+// while the waypoint is healthy. After a notification, or when a problem
+// becomes active, it polls every second until the problem is resolved.
 func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (

@@ -85,13 +85,15 @@ type Problem struct {
 	ActiveAt time.Time `json:"-"`
 }
 
-// A Source returns its current problems, as well as those that will become
-// active merely with the passage of time (see [Problem.ActiveAt]). If any other
-// event starts a problem, the source must signal the list's [Notifier].
+// A Source is a function that checks one component of the waypoint and returns
+// its current problems. It also returns conditions that will become problems if
+// they persist (see [Problem.ActiveAt]). If any other event starts a problem,
+// the component must signal the [Notifier] of the [List].
 type Source func() []Problem
 
-// A List collects the problems of its sources. Its methods may be called from
-// any goroutine.
+// A List tracks the waypoint's ongoing problems, such as an unreachable istiod,
+// by polling a set of [Source] functions. Its methods may be called from any
+// goroutine.
 type List struct {
 	log      *slog.Logger
 	notifier Notifier
@@ -102,14 +104,15 @@ type List struct {
 	loggedProblems map[problemKey]bool // keys have no affects
 }
 
-// A problemKey identifies a problem across successive polls of the sources.
+// A problemKey identifies a [Problem], so that it is recognized when a later
+// check reports it again.
 type problemKey struct {
 	kind            Kind
 	reason, affects string
 }
 
-// New returns a List of the given sources, which may be called from any
-// goroutine. notifier wakes [List.Run].
+// New returns a List that gets its problems from the given [Source] functions,
+// which it may call from any goroutine. The notifier wakes [List.Run].
 func New(log *slog.Logger, notifier Notifier, sources ...Source) *List {
 	return &List{log: log, notifier: notifier, sources: sources}
 }
@@ -161,7 +164,8 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 }
 
 // LogChanges logs the problems that have begun or been resolved since the last
-// call. It writes one line per reason, however many parts are affected.
+// call. Problems with the same reason share one line, even if they affect
+// different parts of the configuration.
 func (l *List) LogChanges() { l.logChanges(l.Current()) }
 
 func (l *List) logChanges(all []Problem) {

@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// TestListLogsEachReasonOnce verifies that an error that affects many parts is
-// logged once when it begins, that the list keeps every part with its start
-// time, and that the resolution of the last part is logged.
+// TestListLogsEachReasonOnce covers one error that affects many parts of the
+// configuration. The error must be logged once when it begins and once when the
+// last part is fixed. Meanwhile, every affected part must be listed with its
+// start time.
 func TestListLogsEachReasonOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

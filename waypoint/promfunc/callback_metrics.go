@@ -25,16 +25,16 @@ type number interface {
 	~int | ~int64 | ~uint64 | ~float64
 }
 
-// Counter returns a counter without labels whose value is obtained by calling
-// value.
+// Counter returns a Prometheus counter without labels. The callback provides
+// its current value.
 func Counter[N number](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
 }
 
-// Gauge returns a gauge without labels whose value is obtained by calling
-// value.
+// Gauge returns a Prometheus gauge without labels. The callback provides its
+// current value.
 func Gauge[N number](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) },

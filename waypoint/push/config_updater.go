@@ -1,7 +1,8 @@
 // Package push validates, compiles and activates the configuration that istiod
 // sends.
 //
-//   - push.go compiles each update and passes the result to [Options.Activate].
+//   - config_updater.go compiles each update and passes the result to
+//     [Options.Activate].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
 //   - emptyconfig.go delays a push that removes every listener or every
@@ -176,8 +177,9 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// FiltersChanged schedules the recompilation of filters that were waiting for
-// something, such as a Wasm module. It may be called from any goroutine.
+// FiltersChanged schedules a recompilation because something that a filter was
+// waiting for, such as a Wasm module, has changed. It may be called from any
+// goroutine.
 func (u *Updater) FiltersChanged() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
@@ -214,8 +216,9 @@ func (u *Updater) Run(ctx context.Context) error {
 	}
 }
 
-// compileLatest compiles any pending changes and returns the newest Config. It
-// adds the recompiled clusters to pendingClusters.
+// compileLatest compiles any pending xDS changes and returns the newest Config.
+// It records the names of the recompiled clusters, so that they are updated
+// when that Config is activated.
 func (u *Updater) compileLatest() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -283,9 +286,10 @@ func (u *Updater) updateSubscriptions() {
 	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
 }
 
-// setSubscription subscribes to the sorted names and forgets all other
-// resources of the type. istiod does not report that such a resource was
-// deleted, so a stale copy would take effect if its name were used again.
+// setSubscription subscribes to the xDS resources of type typeURL with the
+// given sorted names, and discards the stored copies of all others. istiod does
+// not report the deletion of a resource without a subscription, so a stale copy
+// would take effect if its name were used again.
 func (u *Updater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
 	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
@@ -294,9 +298,9 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 	})
 }
 
-// isInitialConfigComplete reports whether p can be the first Config. Like
-// Envoy, the proxy waits indefinitely for its first listeners, clusters and
-// endpoints.
+// isInitialConfigComplete reports whether p is complete enough to become the
+// proxy's first active configuration. Like Envoy, the proxy waits indefinitely
+// for its first listeners, clusters and endpoints.
 func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {

@@ -182,8 +182,9 @@ func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 	})
 }
 
-// TestUnsupportedUpdateIsReported verifies that istiod and the problem list
-// learn of a working cluster that a push has broken, until it is fixed.
+// TestUnsupportedUpdateIsReported covers a push that adds unsupported
+// configuration to a working cluster. The proxy must report the cluster to
+// istiod and list it as a problem until it is fixed.
 func TestUnsupportedUpdateIsReported(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		const field = "connection_pool_per_downstream_connection"

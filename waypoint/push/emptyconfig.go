@@ -75,10 +75,11 @@ func (w *emptyConfigGuard) remainingDelay(activeConfig, nextConfig *compiled.Con
 	return max(time.Until(w.deadline), time.Millisecond)
 }
 
-// confirmEmptyConfig records that istiod sent a response for typeURL on the
-// given xDS stream, which resulted in nextConfig. It reports whether this newly
-// confirms the delayed empty configuration, which requires a different stream
-// from the one that first delivered it.
+// confirmEmptyConfig reports whether an xDS response is the first confirmation
+// of an empty configuration that is being delayed. istiod confirms it by
+// sending it again on a different xDS stream. The arguments are the response's
+// type URL, the active configuration, the configuration that results from the
+// response, and the number of the stream.
 func (w *emptyConfigGuard) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {
@@ -93,8 +94,8 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 	return w.confirmed
 }
 
-// unapplied returns a description of the delayed empty configuration, or nil if
-// there is none.
+// unappliedResources returns a description of the delayed empty configuration,
+// or nil if there is none.
 func (w *emptyConfigGuard) unappliedResources() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()

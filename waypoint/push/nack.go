@@ -14,8 +14,9 @@ import (
 // by name if they were rejected for the same reason.
 const maxPartsPerRejection = 5
 
-// Behind implements [xdsclient.PartialHandler]. It returns the parts of the
-// configuration that
+// Behind implements [xdsclient.PartialHandler]. It returns the errors to report
+// to istiod in a NACK for the resource type typeURL. They describe the parts of
+// the configuration that
 //   - are being served from their last good version,
 //   - Envoy would also reject, or
 //   - began to fail closed because of a push.
@@ -61,8 +62,8 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	return out
 }
 
-// latestUnapplied returns the parts of the most recently compiled configuration
-// that could not be applied.
+// latestUnappliedResources returns the parts of the most recently compiled
+// configuration that could not be applied.
 func (u *Updater) latestUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -124,9 +125,9 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 }
 
 // activeConfigReport returns the unsupported-configuration report of the active
-// Config. While a newer Config waits to become active, it returns the result of
-// the previous call. That result is at most a second older than the new Config,
-// because the problem log polls every second.
+// Config. If a newer Config has been compiled but is not active yet, it returns
+// the report that it returned last time. That report was computed at most a
+// second before the new Config, because this method is polled every second.
 func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()

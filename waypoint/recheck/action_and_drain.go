@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An Action is the outcome of a recheck. A greater value is more severe.
+// An Action specifies whether an open request or connection is kept, drained or
+// denied after a configuration push. A greater value is more severe.
 type Action uint8
 
 const (
@@ -20,7 +21,8 @@ const (
 	Deny
 )
 
-// A Result is the outcome of a recheck. The zero value is [Keep].
+// A Result is the outcome of checking an open request or connection against a
+// new configuration. The zero value is [Keep].
 type Result struct {
 	Action Action
 	// Denial describes the policy's decision. It is set only for [Deny].

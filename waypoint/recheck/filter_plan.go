@@ -10,16 +10,17 @@ import (
 // equal keys behave alike.
 type FilterConfigKey [16]byte
 
-// A FilterPlan lists the HTTP filters or the network filters of a chain that
-// affect admission. It is immutable once built. A nil FilterPlan has no such
-// filters.
+// A FilterPlan lists those HTTP filters or network filters of a filter chain
+// that determine whether a request or connection is allowed. It is immutable
+// once built. A nil FilterPlan has no such filters.
 type FilterPlan struct {
 	stages   []filterStage
 	policies []rbacPolicy
 }
 
-// A filterStage is a filter that can reject a request or change its attributes,
-// and that cannot be evaluated again.
+// A filterStage is a filter that can reject a request or change its attributes.
+// Unlike an RBAC filter, it cannot be run again on a request that is already in
+// flight.
 type filterStage struct {
 	key FilterConfigKey
 	// canReject is true if the filter can reject a request, or if its output
@@ -34,8 +35,7 @@ type rbacPolicy struct {
 	precedingStages int
 }
 
-// AddRejectingFilter appends a guard, which is a filter that can reject a
-// request.
+// AddRejectingFilter appends to the plan a filter that can reject a request.
 func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 	p.AddMutatingFilter(key)
 	for i := range p.stages {
@@ -43,8 +43,8 @@ func (p *FilterPlan) AddRejectingFilter(key FilterConfigKey) {
 	}
 }
 
-// AddMutatingFilter appends a transformer, which is a filter that changes a
-// request's attributes but never rejects the request.
+// AddMutatingFilter appends to the plan a filter that changes a request's
+// attributes but never rejects the request.
 func (p *FilterPlan) AddMutatingFilter(key FilterConfigKey) {
 	p.stages = append(p.stages, filterStage{key: key})
 }
@@ -54,8 +54,8 @@ func (p *FilterPlan) AddPolicy(key FilterConfigKey, f filter.Policy) {
 	p.policies = append(p.policies, rbacPolicy{key, f, len(p.stages)})
 }
 
-// SameStages reports whether two plans have the same rejecting filters (guards)
-// and mutating filters (transformers) in the same order.
+// SameNonPolicyFilters reports whether two plans have the same rejecting and
+// mutating filters in the same order. It ignores RBAC filters.
 func SameNonPolicyFilters(a, b *FilterPlan) bool {
 	return slices.Equal(a.orEmpty().stages, b.orEmpty().stages)
 }
@@ -67,22 +67,25 @@ func (p *FilterPlan) orEmpty() *FilterPlan {
 	return p
 }
 
-// Connection decides what happens to an open connection after a configuration
-// push. It compares the plan of the network filters that admitted the
-// connection with the current plan.
+// CheckConnection decides whether an open connection is kept, drained or denied
+// after a configuration push. It compares the network filters that originally
+// allowed the connection with the current ones.
 func CheckConnection(old, current *FilterPlan, c *filter.Conn) Result {
 	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
 }
 
-// A policyEvaluator evaluates the RBAC policy p on the attributes that the
-// request had after the given number of filter stages of the old plan. If stale
-// is true, the new plan's filters might have produced other attributes.
+// A policyEvaluator evaluates the RBAC filter p again for an in-flight request.
+// It uses the attributes that the request had after passing the given number of
+// non-RBAC filters in the old configuration. The boolean argument is true if
+// the new configuration's filters might have produced other attributes.
 type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// comparePlans walks the new plan and matches each of its stages with a stage
-// of the old plan, in order.
+// comparePlans decides whether a request or connection that the old filters
+// allowed is kept, drained or denied under the current filters. It matches each
+// non-RBAC filter of the current plan with one of the old plan, in order, and
+// uses the callback to evaluate RBAC filters.
 func comparePlans(old, current *FilterPlan, evaluate policyEvaluator) (result Result) {
 	if old == current {
 		return result

@@ -34,10 +34,10 @@ func denyIf(denied bool) *filter.Denial {
 	return nil
 }
 
-// buildPlanAndAdmit builds the plan for a list of filters and passes a request
-// for /a with "x-user: ann" through them. The filters are guard:NAME, the
-// transformers user:VALUE and path:VALUE, and the policies deny-user:VALUE and
-// deny-path:VALUE.
+// buildPlanAndAdmit builds the [FilterPlan] for a list of filters, and passes a
+// request for /a with "x-user: ann" through them. In the list, guard:NAME is a
+// filter that can reject requests, user:VALUE and path:VALUE modify the
+// request, and deny-user:VALUE and deny-path:VALUE are RBAC policies.
 func buildPlanAndAdmit(filters string) (*FilterPlan, *RequestSnapshots) {
 	plan, snapshots := new(FilterPlan), new(RequestSnapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}

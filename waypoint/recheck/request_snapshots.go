@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// RequestSnapshots holds the attributes of a request before its first filter
-// and after each stage of its [FilterPlan]. A later push can insert a policy at
-// any of these positions. The zero value is empty. It is not safe for
-// concurrent use.
+// RequestSnapshots holds copies of a request's attributes, taken before its
+// first filter and after each non-RBAC filter of its [FilterPlan]. They are
+// needed to evaluate a policy that a later push inserts at any of these
+// positions. The zero value is empty. It is not safe for concurrent use.
 type RequestSnapshots struct{ list []requestSnapshot }
 
 type requestSnapshot struct {
@@ -23,8 +23,9 @@ type requestSnapshot struct {
 	state    filter.State
 }
 
-// Save appends the current attributes of x. It reuses the memory of snapshots
-// that [RequestSnapshots.Reset] has cleared.
+// Save appends a copy of the current headers, metadata and filter state of the
+// request x. It reuses the memory of snapshots that [RequestSnapshots.Reset]
+// has cleared.
 func (s *RequestSnapshots) Save(x *filter.Exchange) {
 	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
 	last := &s.list[len(s.list)-1]
@@ -64,10 +65,11 @@ func (s *RequestSnapshots) Clone() RequestSnapshots {
 	return RequestSnapshots{list}
 }
 
-// A SnapshotCache lets the tunnels of one connection share their snapshots,
-// which are usually equal and would otherwise be a fifth of an idle tunnel's
-// memory. It keeps the latest snapshots of a few connections. The zero value is
-// ready for concurrent use.
+// A SnapshotCache lets the tunnels of one connection share the saved attributes
+// of their CONNECT requests. Those attributes are usually equal, and separate
+// copies would be a fifth of an idle tunnel's memory. The cache keeps the
+// latest [RequestSnapshots] of a few connections. The zero value is ready for
+// concurrent use.
 type SnapshotCache struct {
 	latest [64]atomic.Pointer[RequestSnapshots]
 }
@@ -108,15 +110,16 @@ type FixedAttributes struct {
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
 	Remote, DirectRemote netip.AddrPort
-	// Claimed and IgnorePathParameters are the fields of [filter.Exchange].
+	// UntrustedClientAddr and IgnorePathParameters are the fields of
+	// [filter.Exchange].
 	UntrustedClientAddr  netip.Addr
 	IgnorePathParameters bool
 }
 
-// Request decides what happens to an in-flight request after a configuration
-// push. It compares the plan of the HTTP filters that admitted the request with
-// the current plan. The snapshots must have been saved while the request passed
-// those filters.
+// CheckRequest decides whether an in-flight request is kept, drained or denied
+// after a configuration push. It compares the HTTP filters that originally
+// allowed the request with the current ones. s must hold the attributes that
+// were saved while the request passed the old filters.
 func CheckRequest(old, current *FilterPlan, s *RequestSnapshots, fixed FixedAttributes) Result {
 	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameRequestTarget(s.list[0].head, s.list[len(s.list)-1].head) {

@@ -16,7 +16,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// compileRouteWithNotes is like [compileOneRoute], but tolerates notes.
+// compileRouteWithNotes compiles a single route like [compileOneRoute], but
+// does not fail the test on warnings about unsupported fields.
 func compileRouteWithNotes(t testing.TB, action string) *Route {
 	t.Helper()
 	cfg, _, err := compileYAML(t,
@@ -175,8 +176,8 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	}
 }
 
-// TestCombinedHashIsRotated verifies that no bit of a policy's hash is lost
-// when it is combined with the next one.
+// TestCombinedHashIsRotated verifies that no bit of one hash policy's result is
+// lost when it is combined with the result of the next hash policy.
 func TestCombinedHashIsRotated(t *testing.T) {
 	f := compileOneRoute(t,
 		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
@@ -217,8 +218,9 @@ func TestChangesResponses(t *testing.T) {
 	}
 }
 
-// TestApplyResponseRestoresRecord verifies that format operators see the
-// current response, and that the record is unchanged afterward.
+// TestApplyResponseRestoresRecord verifies that %OPERATOR% values in added
+// response headers can read the current response, and that the request's
+// telemetry record is unchanged afterward.
 func TestApplyResponseRestoresRecord(t *testing.T) {
 	r := compileOneRoute(t,
 		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)

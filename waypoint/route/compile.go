@@ -73,12 +73,13 @@ func newCompiler(o Options) *compiler {
 	return &compiler{opt: o, seenNotes: map[string]bool{}}
 }
 
-// failRouteClosed makes the routes in the current scope fail closed with err.
+// failRouteClosed makes the route being compiled fail closed with err. At the
+// level of a virtual host or route configuration, it affects all routes in it.
 // The rest of the configuration is still compiled.
 func (c *compiler) failRouteClosed(err error) { c.routeErr = errors.Join(c.routeErr, err) }
 
-// addIgnoredFieldNote records a note about field, unless the same note has
-// already been recorded.
+// addIgnoredFieldNote records a warning that the given field is ignored, unless
+// the same warning has already been recorded.
 func (c *compiler) addIgnoredFieldNote(field, reason string) {
 	if n := field + ": " + reason; !c.seenNotes[n] {
 		c.seenNotes[n] = true
@@ -114,8 +115,8 @@ func wrapFieldError(field string, err error) error {
 // "routes[2]".
 func repeatedFieldPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// compileList compiles each element of list, which is the value of the named
-// repeated field. It stops at the first error, and prefixes it with the
+// compileRepeatedField compiles each element of list, which is the value of the
+// named repeated field. It stops at the first error, and prefixes it with the
 // element's path.
 func compileRepeatedField[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := make([]C, 0, len(list))
@@ -270,10 +271,10 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 	return &Fraction{n, denominator}
 }
 
-// checkUnsupportedFields adds a note for each unsupported field that is set in
-// m or in its nested route API messages. A field that is unsafe to ignore also
-// makes the current routes fail closed. It does not descend into virtual hosts
-// and routes, which are audited separately.
+// checkUnsupportedFields records a warning for each unsupported field that is
+// set in m or in its nested route API messages. A field that is unsafe to
+// ignore also makes the affected routes fail closed. It does not descend into
+// virtual hosts and routes, which are checked separately.
 func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// CompileRateLimits compiles the rate_limits of a filter's configuration. The
-// notes list the settings that are ignored.
+// CompileRateLimits compiles the rate_limits of a filter's configuration. It
+// also returns a warning for each setting that it ignores.
 func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit, notes []string, err error) {
 	c := newCompiler(o)
 	for i, l := range list {
@@ -45,9 +45,10 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	return limits, c.ignoredFieldNotes, nil
 }
 
-// CompileHeaders compiles the headers that a filter adds. field is the xDS
-// field name without its "_to_add" suffix. The notes list the settings that are
-// ignored.
+// CompileHeaders compiles the list of headers that a filter is configured to
+// add. The first argument is the name of the xDS field without its "_to_add"
+// suffix, such as "response_headers". It also returns a warning for each
+// setting that it ignores.
 func CompileHeaders(
 	field string, add []*corev3.HeaderValueOption, o Options,
 ) (ops HeaderOps, notes []string, err error) {
@@ -192,9 +193,10 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// newValueMatchAction returns an action that produces the entry key=value for
-// requests that match all conditions. If expect is set to false, it produces
-// the entry for all other requests instead.
+// newValueMatchAction returns a rate limit action that produces the descriptor
+// entry key=value for requests that match all the given conditions. If the
+// expect_match argument is set to false, the action produces the entry for all
+// other requests instead.
 func newValueMatchAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) rateLimitAction {

@@ -33,9 +33,9 @@ func (n *NameMatcher) Match(name string) bool {
 // IsEmpty reports whether the matcher has no patterns.
 func (n *NameMatcher) IsEmpty() bool { return len(n.patterns) == 0 }
 
-// CompileFilterMatch compiles a RouteMatch that is used in a filter's rule. As
-// in Envoy, only the path, header and query parameter conditions apply. The
-// notes list any other conditions that are set.
+// CompileFilterMatch compiles a RouteMatch that an HTTP filter uses to select
+// requests. As in Envoy, only the path, header and query parameter conditions
+// apply. It returns a warning for any other condition that is set.
 func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err error) {
 	if err := m.Validate(); err != nil {
 		return nil, nil, err
@@ -65,8 +65,8 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 	return out, notes, errors.Join(c.routeErr, err)
 }
 
-// Matches reports whether the request h satisfies m. It is meant for matches
-// from [CompileFilterMatch].
+// Matches reports whether a request with the headers h satisfies m. Use it for
+// a Match that [CompileFilterMatch] has returned.
 func (m *Match) Matches(h *message.Head) bool {
 	return m.matches(&Request{Head: h}, trimQuery(h.Path))
 }

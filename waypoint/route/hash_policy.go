@@ -95,9 +95,9 @@ func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 	return hash, true
 }
 
-// CookieValue returns the value for a new affinity cookie. As in Envoy, the
-// value is the same for all requests on a connection, so that concurrent
-// requests agree.
+// CookieValue returns the value for a new session affinity cookie, derived from
+// a connection's remote and local addresses. As in Envoy, concurrent requests
+// on one connection therefore get the same value.
 func CookieValue(remote, local netip.AddrPort) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(remote.String()+local.String()))
 }

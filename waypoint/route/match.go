@@ -135,13 +135,13 @@ func (m *Match) hasPrefix(path string) bool {
 	return strings.HasPrefix(path, m.Path)
 }
 
-// matchedPrefixLen returns the number of bytes of path that the route matched,
-// which prefix_rewrite replaces. A regular expression matches everything before
-// the query.
+// matchedPrefixLen returns the length of the part of path that the route
+// matched, which is the part that prefix_rewrite replaces. For a regular
+// expression, that is everything before the query.
 //
 // It returns false if path does not begin with the matched prefix, in which
-// case the path must not be rewritten. This happens if a filter changed the
-// path without rerouting, or if path parameters intervene
+// case the path must not be rewritten. That happens if a filter changed the
+// path without rerouting. It also happens if matching ignored path parameters
 // (ignore_path_parameters_in_path_matching). For example, Envoy does not
 // rewrite /a;v=1/b after it matched /a/b.
 func (m *Match) matchedPrefixLen(path string) (int, bool) {

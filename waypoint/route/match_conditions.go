@@ -23,8 +23,9 @@ type HeaderMatch struct {
 	value       stringMatcher
 }
 
-// newHeaderMatch returns a HeaderMatch for the named header that has no
-// condition yet. It can already read the header's values.
+// newHeaderMatch returns a HeaderMatch for the named header, without a match
+// condition. The caller can add a condition, or use the result only to read the
+// header's values.
 func newHeaderMatch(name string) HeaderMatch {
 	return HeaderMatch{Name: name, joinsValues: authz.OneLine(name)}
 }

@@ -77,9 +77,10 @@ const (
 	HostLimitsIgnore
 )
 
-// RateLimits returns the limits that apply to the route's requests under mode
-// o: the route's own, and those of its virtual host. A route that does not
-// forward has none. r may be nil.
+// RateLimits returns the rate limits that apply to the route's requests: first
+// the route's own, then those of its virtual host. The argument selects when
+// the virtual host's limits are included. A route that does not forward
+// requests has none. r may be nil.
 func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	if r == nil || r.Forward == nil {
 		return nil, nil
@@ -175,9 +176,10 @@ func newMaskedAddressAction(v4, v6 int) rateLimitAction {
 	}
 }
 
-// optionalDescriptorEntry returns the result of an action whose value may be
-// missing. If the value is not present, the entry is omitted when skip is true,
-// and the whole descriptor is dropped otherwise.
+// optionalDescriptorEntry returns the result of a rate limit action whose value
+// may be missing from the request. If the value is missing, the last argument
+// decides the result: true omits only this entry, and false drops the whole
+// descriptor.
 func optionalDescriptorEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip

@@ -9,10 +9,10 @@ import (
 // up.
 const maxRedirects = 10
 
-// RedirectsForever reports whether a client that follows redirects would never
-// get past the redirect rules of c, starting with the request r. It only
-// follows redirects that keep the scheme and the authority, because others may
-// not return to these routes. It does not modify r.
+// RedirectsForever reports whether the routes of c would send the request r
+// into a redirect loop. It only follows redirects that keep the scheme and the
+// authority, because others may not return to these routes. It does not modify
+// r.
 func (c *Config) RedirectsForever(r *Request) bool {
 	head := *r.Head
 	next := *r

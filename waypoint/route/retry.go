@@ -33,8 +33,9 @@ func (r *RetryPolicy) AllowsRequest(request *message.Head) bool {
 		slices.ContainsFunc(r.RequestHeaders, func(m HeaderMatch) bool { return m.Match(request) })
 }
 
-// ResetDelay returns the delay that a response requests before a retry, or 0 if
-// it requests none. As in Envoy, it uses the first header whose value is valid
+// ResetDelay returns how long to wait before a retry according to the
+// response's rate limit headers, such as Retry-After. It returns 0 if they
+// specify no delay. As in Envoy, it uses the first header whose value is valid
 // and within MaxResetDelay.
 func (r *RetryPolicy) ResetDelay(response *message.Head, now time.Time) time.Duration {
 	for _, h := range r.ResetHeaders {

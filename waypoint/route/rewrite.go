@@ -12,13 +12,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// ApplyRequest modifies the request h for the upstream. In Envoy's order, it
-// applies the header operations, then the host rewrite, then the path rewrite.
+// ApplyRequest modifies the request h before it is sent upstream. In Envoy's
+// order, it adds and removes headers, rewrites the host, and rewrites the path.
 // A value such as %REQ(:PATH)% therefore sees the original path.
 //
-// choice is the result of [Forward.PickCluster], or nil. Format operators read
-// rec, whose RequestHeaders should be h. Call ApplyRequest once per request,
-// not once per attempt.
+// The second argument is the cluster that [Forward.PickCluster] has selected,
+// or nil. %OPERATOR% values are read from the telemetry record rec, whose
+// RequestHeaders should be h. Call ApplyRequest once per request, not once per
+// attempt.
 func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
 	if choice != nil {
 		choice.RequestHeaders.Apply(h, rec)
@@ -54,8 +55,9 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	}
 }
 
-// headerMutationOrder returns the route's scopes in the order in which their
-// header operations run. The last scope takes precedence.
+// headerMutationOrder returns the header settings of the route, its virtual
+// host and its route configuration, in the order in which they are applied. The
+// last one takes precedence.
 func (r *Route) headerMutationOrder() [3]*Scope {
 	l := r.scopes()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {

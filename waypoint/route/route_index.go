@@ -13,8 +13,9 @@ import (
 // which routes are tried, and keeps their order, so the result is the same as
 // with a linear search.
 //
-// Each route is indexed by the rarest literal that it requires of a request,
-// either as a whole value or as a prefix.
+// Each route is indexed by one fixed string that a matching request must have
+// as the value or prefix of its path, a header or a query parameter. If there
+// are several, the string that the fewest routes share is used.
 type routeIndex struct {
 	routes          []*Route
 	attributes      []attributeIndex
@@ -30,7 +31,8 @@ const (
 	maxIndexedAttributes = 16
 )
 
-// An attributeKind is the part of a request in which a literal is looked up.
+// An attributeKind identifies the part of a request by which a route is
+// indexed: the path, a header or a query parameter.
 type attributeKind uint8
 
 const (
@@ -39,7 +41,8 @@ const (
 	attrQuery
 )
 
-// An indexKey is a literal that a request must contain to match a route.
+// An indexKey is a fixed string that a request's path, header or query
+// parameter must equal or start with for a route to match.
 type indexKey struct {
 	kind    attributeKind
 	name    string // header or query parameter name
@@ -59,8 +62,9 @@ type attributeIndex struct {
 	exact, prefix literalTable
 }
 
-// A literalTable maps the hashes of literals to route positions, and records
-// which literal lengths occur.
+// A literalTable finds routes by a fixed string that they match on. It maps the
+// hash of each string to positions in the route list, and records which string
+// lengths occur.
 type literalTable struct {
 	lengths      []int // ascending
 	routesByHash map[uint64][]int32
@@ -111,7 +115,8 @@ func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
 	return &x.attributes[len(x.attributes)-1]
 }
 
-// indexKeys returns the literals that a request must contain to satisfy m.
+// indexKeys returns the fixed strings that a request's path, headers or query
+// parameters must equal or start with to satisfy m.
 func (m *Match) indexKeys() (all []indexKey) {
 	add := func(kind attributeKind, name string, t *stringMatcher) {
 		if t.prefix != "" {
@@ -186,9 +191,9 @@ func (x *routeIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// appendCandidates looks up the request's values for this attribute in the
-// index, and appends the positions of the routes that may match to the slice
-// lists.
+// appendCandidates finds the routes that may match the request, judging only by
+// the path, header or query parameter that p indexes. It appends their
+// positions in the route list to the last argument and returns the result.
 func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.kind {
 	case attrPath:
@@ -213,9 +218,10 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 	return lists
 }
 
-// appendCandidatesForValue finds the routes whose indexed literal equals v or
-// is a prefix of v, and appends their positions to the slice lists. It reads no
-// more of v than the longest indexed literal.
+// appendCandidatesForValue finds the routes that are indexed by the string v or
+// by a prefix of v. It appends their positions in the route list to the last
+// argument and returns the result. It reads no more of v than the length of the
+// longest indexed string.
 func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][]int32 {
 	_, known := slices.BinarySearch(p.exact.lengths, len(v))
 	lengths := p.prefix.lengths

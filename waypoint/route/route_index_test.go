@@ -66,8 +66,9 @@ func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 	}
 }
 
-// TestIndexNarrowsCandidates verifies that only the routes whose rarest literal
-// occurs in the request are tried.
+// TestIndexNarrowsCandidates verifies that the route index skips routes that
+// cannot match. A route is tried only if the request contains the path, header
+// or query value by which the route is indexed.
 func TestIndexNarrowsCandidates(t *testing.T) {
 	for match, h := range map[string]*message.Head{
 		`path: /p%d`:                      newRequest("h", "/p12"),

@@ -158,8 +158,8 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 	return cfg, notes, err
 }
 
-// simulateRequest routes the request in b through cfg and returns a description
-// of the outcome.
+// simulateRequest routes the request that the test case b describes through
+// cfg, and returns a text description of the outcome.
 func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}

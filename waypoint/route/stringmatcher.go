@@ -7,9 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A stringMatcher is a compiled StringMatcher. It combines an [authz.Pattern]
-// with the literals that every matching value is known to contain. An empty
-// literal means that nothing is known.
+// A stringMatcher is a compiled StringMatcher. Besides the [authz.Pattern], it
+// stores a prefix and a substring that every matching value must have, which
+// speed up matching. Either is empty if the pattern guarantees none.
 type stringMatcher struct {
 	authz.Pattern
 	prefix string // common to all matches, ignoring case

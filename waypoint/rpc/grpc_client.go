@@ -126,8 +126,9 @@ func (s *Service) Call(
 	})
 }
 
-// retryIfUnprocessed runs the given RPC function, and runs it once more if the
-// endpoint did not process the RPC because it was closing the connection.
+// retryIfUnprocessed performs an RPC by running the given function. It runs the
+// function a second time if the endpoint did not process the RPC because it was
+// closing the connection.
 func retryIfUnprocessed(ctx context.Context, call func() error) error {
 	err := call()
 	if IsUnprocessed(err) && ctx.Err() == nil {
@@ -166,8 +167,9 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 	return fmt.Errorf("cluster %q: %w", name, err)
 }
 
-// A leasedStream is the upstream stream of one call. Until it is released, it
-// is reset when ctx is done.
+// A leasedStream is a stream that one HTTP or gRPC call has borrowed from a
+// cluster's connection pool. If the call's context is canceled before the
+// stream is returned, the stream is reset.
 type leasedStream struct {
 	ctx              context.Context //nolint:containedctx // the call's context
 	lease            cluster.StreamLease
@@ -177,8 +179,8 @@ type leasedStream struct {
 	released bool       // another call may be using the stream
 }
 
-// leaseStream picks an endpoint of c and leases a stream to it for the request
-// req.
+// leaseStream picks an endpoint of the cluster c and borrows a stream from its
+// connection pool for the request req.
 func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
 	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v,
 		c.BindingForRequest(req, netip.AddrPort{}, netip.AddrPort{}))

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// A HelloKind classifies the first bytes of a connection with respect to TLS.
+// A TLSDetectionResult classifies the first bytes of a connection with respect
+// to TLS.
 type TLSDetectionResult uint8
 
 // The possible results of TLS inspection.

@@ -113,9 +113,9 @@ func isMethod(s string) bool {
 	return len(s) <= maxMethodLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") == ""
 }
 
-// TestTruncatedPrefaceIsHTTP2 verifies that a truncated HTTP/2 preface counts
-// as HTTP/2 once its first line is complete. An HTTP server behind the TCP
-// chain could interpret that line as a request.
+// TestTruncatedPrefaceIsHTTP2 verifies that a truncated HTTP/2 preface is
+// detected as HTTP/2 once its first line is complete. If it were proxied as
+// plain TCP, an HTTP backend could interpret that line as a request.
 func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 	for in, want := range map[string]compiled.SniffedProtocol{
 		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C,

@@ -34,9 +34,9 @@ const (
 	idleSweepInterval = time.Second
 )
 
-// A Budget limits the total size of the buffers of busy sockets. The total can
-// exceed the limit by 16 KiB or four segments per buffer, whichever is more. A
-// Budget is safe for concurrent use.
+// A Budget limits the total size of the kernel buffers of sockets that are
+// transferring data. The total can exceed the limit by 16 KiB or four TCP
+// segments per buffer, whichever is more. A Budget is safe for concurrent use.
 type Budget struct {
 	limit func() int64
 
@@ -68,13 +68,13 @@ const (
 	Send
 )
 
-// A Buffer tracks one buffer of a socket. All methods do nothing on a nil
-// Buffer.
+// A Buffer manages the size of one kernel socket buffer, for sending or
+// receiving, within a [Budget]. All methods do nothing on a nil Buffer.
 type Buffer struct {
 	budget *Budget
 	kernel kernelBuffer
 
-	// Only the goroutine that calls Transferred uses these fields.
+	// Only the goroutine that calls RecordTransfer uses these fields.
 	bytesUntilCheck int
 	autotuneOff     bool
 
@@ -83,8 +83,9 @@ type Buffer struct {
 	closed    bool
 }
 
-// kernelBuffer is the kernel's side of a buffer. Errors, such as those of a
-// closed socket, are reported as zero values.
+// kernelBuffer reads and changes the settings of a socket buffer in the kernel.
+// Its methods return zero values on errors, for example if the socket is
+// closed.
 type kernelBuffer interface {
 	size() int64
 	segmentSize() int64
@@ -106,8 +107,9 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: bytesBeforeFirstCheck}
 }
 
-// Transferred records that n bytes were read or written. Calls for one Buffer
-// must not overlap.
+// RecordTransfer records that n bytes were read from or written to the socket,
+// and periodically adjusts the buffer's size to the budget. Calls for one
+// Buffer must not overlap.
 func (f *Buffer) RecordTransfer(n int) {
 	if f == nil {
 		return
@@ -135,9 +137,10 @@ func (f *Buffer) resizeIfNeeded() {
 	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstCheck), maxBytesBetweenChecks))
 }
 
-// accountBufferSize counts f, whose buffer has the given size, against the
-// budget. It returns the size that the buffer may have, and whether that size
-// must be enforced. An enforced size is at least floor.
+// accountBufferSize counts the socket buffer f, with its current size, against
+// the budget. It returns the size that the buffer may have, and whether the
+// caller must enforce that size. An enforced size is never below the minimum
+// given as the last argument.
 func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,12 +22,14 @@ func (s *Session) EnableHelloInspection(timeout time.Duration) {
 // unlimitedHelloTimeout is used if listener_filters_timeout is 0.
 const unlimitedHelloTimeout = 24 * time.Hour
 
-// inspectHello waits for the ClientHello before it is forwarded. The server may
-// send data in the meantime.
+// inspectClientHello reads the server name from the client's TLS ClientHello
+// before the ClientHello is forwarded. The upstream server may send data in the
+// meantime.
 //
 // Usually only logs need the server name. A policy may also need it, if the
-// policy is newer than the session or the client was silent during inspection.
-// The network filters then run again, and may end the session.
+// policy is newer than the session or the client sent nothing during the
+// initial inspection. The network filters then run again, and may end the
+// session.
 func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if s.helloTimeout == 0 {
 		return

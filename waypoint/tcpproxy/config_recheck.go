@@ -42,9 +42,10 @@ func (s *Session) Recheck() {
 	}
 }
 
-// compareChainLocked compares the given filter chain with the chain that
-// admitted the session. The returned reason is logged if the session is still
-// open after the drain time.
+// compareChainLocked decides whether the session is kept, drained or denied
+// under the given filter chain, by comparing that chain with the one that
+// originally allowed the session. It also returns the reason to log if the
+// session is still open after the drain time.
 func (s *Session) compareChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d

@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// chainResolverFunc is a [ChainResolver] for a tunnel that no push affects.
+// A chainResolverFunc adapts a function that returns a filter chain to
+// [ChainResolver]. It never reports that the enclosing tunnel must be drained
+// or denied.
 type chainResolverFunc func() *compiled.Chain
 
 func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
@@ -36,9 +38,10 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 	return &filter.Denial{Details: "denied", CodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict}}, true
 }
 
-// recheckPlanFor returns the recheck plan for filters. It treats every filter
-// that is not a policy as a guard. A filter's address identifies its
-// configuration.
+// recheckPlanFor returns the [recheck.FilterPlan] for the given network
+// filters. It treats every non-RBAC filter as one that can reject a connection.
+// Two filters count as having the same configuration if they have the same
+// memory address.
 func recheckPlanFor(filters ...filter.Network) *recheck.FilterPlan {
 	plan := new(recheck.FilterPlan)
 	for _, f := range filters {

@@ -81,8 +81,9 @@ func TestDenialDelaysReset(t *testing.T) {
 	})
 }
 
-// TestPushDuringDeferredCheck verifies that a session does not start if a push
-// denies it while an external service is being called.
+// TestPushDuringDeferredCheck verifies that a TCP session does not start if a
+// newly pushed policy denies it while the proxy is waiting for an external
+// service, such as ext_authz.
 func TestPushDuringDeferredCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
@@ -209,8 +210,8 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 	}
 }
 
-// exhaustedMemoryGate returns a memory gate that rejects all work, as long as
-// the simulated clock does not advance.
+// exhaustedMemoryAdmission returns a [memory.WorkKind] that rejects every
+// session for lack of memory, as long as the simulated clock does not advance.
 func exhaustedMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)

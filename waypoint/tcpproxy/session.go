@@ -53,8 +53,8 @@ type Env struct {
 	// and may be nil.
 	LookupPeer func(ep *compiled.Endpoint, peerInfo *hbone.PeerInfo) *telemetry.Peer
 	Stats      Stats
-	// MemoryGate decides whether there is enough memory for another session. If
-	// it is nil, all sessions are admitted.
+	// MemoryAdmission decides whether there is enough memory for another
+	// session. If it is nil, all sessions are admitted.
 	MemoryAdmission *memory.WorkKind
 	// RouteMetrics counts sessions while the counts are being watched. It may
 	// be nil.
@@ -213,9 +213,9 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	return nil
 }
 
-// runDeferredChecks calls the external services that the network filters of
-// chain require. If they all allow the session, it records the admission and
-// returns nil. Otherwise it returns the denial.
+// runExternalChecks calls the external services, such as ext_authz, that the
+// network filters of chain require. If they all allow the session, it marks the
+// session as allowed by chain and returns nil. Otherwise it returns the denial.
 func (s *Session) runExternalChecks(chain *compiled.Chain) *filter.Denial {
 	checks := s.connInfo.PendingChecks
 	if len(checks) > 0 {
@@ -458,9 +458,10 @@ func upstreamErrorFlag(err error) telemetry.Flag {
 	return telemetry.FlagNone
 }
 
-// copyDirection writes prefix to dst, copies from src to dst until src ends,
-// and then half-closes dst. It adds the number of bytes to count, and calls
-// onError if reading from src fails.
+// copyDirection forwards one direction of the session. It writes the given
+// prefix to dst, copies from src to dst until src ends, and then half-closes
+// dst. It adds the number of bytes to the given counter, and calls onError if
+// reading from src fails.
 func (s *Session) copyDirection(src, dst message.Conn, prefix []byte, count *atomic.Uint64, onError func(error)) {
 	// A BlockReader can be waited on without holding a buffer.
 	blocks, _ := src.(message.BlockReader)

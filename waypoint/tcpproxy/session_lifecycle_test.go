@@ -324,8 +324,9 @@ func newTestMetadata(value string) *corev3.Metadata {
 	}
 }
 
-// TestSessionRecordAndReports verifies every field of a session's record, and
-// that the reporting filters, route metrics and tap receive it.
+// TestSessionRecordAndReports verifies every field of the telemetry record of a
+// TCP session. It also verifies that the record reaches the network filters
+// that report metrics, the route metrics and the live traffic tap.
 func TestSessionRecordAndReports(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		client, verdict := &telemetry.Peer{Name: "client"},

@@ -36,7 +36,8 @@ func (list sessionReporters) shortestInterval() time.Duration {
 	return shortest
 }
 
-// notifyReporters sends the session's current state to each filter in list.
+// notifyReporters passes the session's current telemetry to each of the given
+// filters, which turn it into metrics.
 func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) {
 	if len(list) == 0 {
 		return

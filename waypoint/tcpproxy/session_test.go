@@ -300,8 +300,8 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}
 }
 
-// A deferredCheckFilter is a network filter that adds a deferred check to each
-// connection.
+// A deferredCheckFilter is a network filter that, like ext_authz, makes each
+// connection wait for the decision of an external service.
 type deferredCheckFilter struct {
 	name      string
 	result    *filter.Denial
@@ -320,9 +320,10 @@ func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// TestDeferredChecksGateSession verifies that a session starts only if every
-// service has allowed it. If a late server name selects another service, the
-// session is closed.
+// TestDeferredChecksGateSession verifies that a TCP session starts only after
+// every external authorization service has allowed it. If the SNI arrives after
+// the session has started and requires another service's decision, the session
+// is closed.
 func TestDeferredChecksGateSession(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {Details: "said no"}} {
 		env := (&echoServerFixture{}).newEnv()

@@ -244,8 +244,8 @@ func (m *testMesh) startSession() {
 	synctest.Wait()
 }
 
-// checkState verifies the transcripts of both sides and the log entry, which is
-// empty while the session is open.
+// checkState verifies the data that the client and the server have received so
+// far, and the access log entry, which is empty while the session is open.
 func (m *testMesh) checkState(client, server, log string) {
 	m.t.Helper()
 	synctest.Wait()

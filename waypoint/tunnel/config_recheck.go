@@ -26,8 +26,9 @@ func (s *Server) Recheck() {
 	}
 }
 
-// A tunnelConfigView is a tunnel's state under one compiled configuration. It
-// is immutable.
+// A tunnelConfigView describes how one version of the configuration applies to
+// an open tunnel: which filter chains serve it, and whether it must be drained
+// or closed. It is immutable.
 type tunnelConfigView struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
@@ -40,8 +41,8 @@ type tunnelConfigView struct {
 
 	// closed is true if the tunnel accepts no more requests.
 	closed bool
-	// needsAdmission is true if the tunnel must first pass a network filter
-	// that was added or changed.
+	// needsNetworkFilterRun is true if the tunnel must first pass a network
+	// filter that was added or changed.
 	needsNetworkFilterRun bool
 	// drainDeadline, if not nil, is when the tunnel stops accepting requests
 	// because a guard for CONNECT requests was added or changed.
@@ -66,8 +67,9 @@ func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	return v.destinationChain
 }
 
-// currentConfigView returns the tunnel's filter chains and recheck result under
-// the active configuration. It never waits for an external service.
+// currentConfigView returns the filter chains that serve the tunnel under the
+// active configuration, and whether the tunnel must be drained or closed. It
+// never waits for an external service.
 func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	if v := c.configView.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
@@ -98,8 +100,9 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	return v
 }
 
-// compareChainsLocked fills in v by comparing its chains with the filters that
-// the tunnel has passed.
+// compareChainsLocked determines whether the tunnel must be drained or closed,
+// and stores the result in v. It compares the filter chains in v with the
+// filters that originally allowed the tunnel.
 func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
 		v.recheckResult, v.closed = recheck.Result{Action: recheck.Drain}, true
@@ -119,17 +122,18 @@ func (c *tunneledConn) compareChainsLocked(v *tunnelConfigView) {
 	}
 }
 
-// hasNetworkFilters reports whether the tunnel is responsible for rechecking
-// the network filters of v.destinationChain. A TCP session rechecks them
-// itself.
+// mustRecheckNetworkFilters reports whether the tunnel is responsible for
+// rechecking the network filters of v.destinationChain. A TCP session rechecks
+// them itself.
 func (c *tunneledConn) mustRecheckNetworkFilters(v *tunnelConfigView) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
 
-// rerunNetworkFilters runs changed network filters for a new request in an open
-// tunnel, and returns the resulting view. A service that has already allowed
-// the tunnel is not called again.
+// rerunNetworkFilters checks an open tunnel against network filters that a push
+// has changed, before the tunnel serves a new request. It returns the tunnel's
+// updated state. An external service that has already allowed the tunnel is not
+// called again.
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
@@ -167,9 +171,10 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 	}
 }
 
-// runFiltersOnConnCopy runs the network filters of chain on a copy of conn. It
-// skips them if their guards (filters that can reject a connection) are the
-// same as in the plan that conn has already passed.
+// runFiltersOnConnCopy runs the network filters of chain on a copy of conn, and
+// reports whether they allow the connection. The second argument lists the
+// filters that conn has already passed. If chain has the same filters that can
+// reject a connection, nothing is run.
 func runFiltersOnConnCopy(
 	conn *filter.Conn, passed *recheck.FilterPlan, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
@@ -181,11 +186,10 @@ func runFiltersOnConnCopy(
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
-// drainDeadline returns the time at which older tunnels stop accepting
-// requests. It applies to tunnels that were opened before the guards of chain
-// (filters that can reject a request) took effect. An idle tunnel is not
-// rechecked until its next request, so the port remembers the time of the
-// change.
+// drainDeadline returns the time at which a tunnel stops accepting requests if
+// it was opened before a change to the filters in chain that can reject a
+// CONNECT request. An idle tunnel is not checked until its next request, so the
+// port remembers the time of the change.
 func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,7 +199,7 @@ func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
 	return p.connectFiltersChangedAt.Add(p.server.DrainTime)
 }
 
-// drainRejectedClients drains the HBONE connections whose handshake would fail
+// drainUntrustedClients drains the HBONE connections whose handshake would fail
 // under the listener's current TLS settings.
 func (p *listenerPort) drainUntrustedClients() {
 	l := p.currentListener()

@@ -150,9 +150,9 @@ func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 	return p.ForNewRequest(), recheck.Result{}
 }
 
-// shouldShed reports whether to reject a new tunnel on c while the budget for
-// unread data is exhausted. It is the waypoint's closest equivalent to Envoy's
-// overload manager.
+// shouldShed reports whether to reject a new tunnel on c while the proxy has
+// reached its memory limit for data that was received but not yet read. It is
+// the waypoint's closest equivalent to Envoy's overload manager.
 //
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that

@@ -6,9 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// awaitOrPark waits for the client's first bytes, and parks the tunnel if it
-// stays idle. It returns true if the tunnel was parked. A new goroutine then
-// resumes it when data arrives.
+// awaitOrPark waits for the client's first bytes. If the tunnel stays idle, it
+// returns true, and the caller must return to release its goroutine. A new
+// goroutine then continues to serve the tunnel when data arrives.
 func (c *tunneledConn) awaitOrPark() bool {
 	waits, ok := c.httpConn.Conn.(interface{ AwaitOrPark(h2.Parkable) bool })
 	return ok && waits.AwaitOrPark(c)

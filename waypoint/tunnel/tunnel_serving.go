@@ -2,12 +2,12 @@
 // opens an HBONE connection, and sends one CONNECT request on it for each
 // connection that the client makes.
 //
-//	ports.go        binds one socket for each address of a listener
-//	accept.go       handles TLS and the client's identity, and serves each
+//	listener_ports.go        binds one socket for each address of a listener
+//	hbone_connections.go       handles TLS and the client's identity, and serves each
 //	                CONNECT as an ordinary HTTP exchange
-//	tunnel.go       selects the service, protocol and filter chain of a tunnel,
+//	tunnel_serving.go       selects the service, protocol and filter chain of a tunnel,
 //	                and passes it to package exchange or package tcpproxy
-//	recheck.go      applies a configuration push to open tunnels and connections
+//	config_recheck.go      applies a configuration push to open tunnels and connections
 //	idle_parking.go       parks a tunnel whose client has not sent data yet
 //	server_first_protocol.go  detects that such a client is waiting for the server
 package tunnel
@@ -278,9 +278,10 @@ func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	return err
 }
 
-// runNetworkFilters runs the network filters of chain on info, and then their
-// deferred checks. It returns the first denial, or nil if the connection is
-// allowed. A reset of t cancels the checks.
+// runNetworkFilters runs the network filters of chain on the given connection,
+// and then calls the external services that they require, such as ext_authz. It
+// returns the first denial, or nil if the connection is allowed. A reset of the
+// tunnel t cancels those calls.
 func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
 	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()

@@ -61,7 +61,8 @@ func TestSniffPreface(t *testing.T) {
 	}
 }
 
-// An externalGuard is a network filter that calls a service, like ext_authz.
+// An externalAuthzFilter is a network filter that calls a service, like
+// ext_authz.
 type externalAuthzFilter struct {
 	denial *filter.Denial
 	calls  int

@@ -72,7 +72,8 @@ type Rule struct {
 	ValueRules map[string]*Rule
 }
 
-// A Table is the parsed content of fields.txt. It must not be modified.
+// A Table lists which xDS fields and extension types the proxy supports. It is
+// the parsed content of fields.txt and must not be modified.
 type Table struct {
 	Rules map[string]*Rule // by path
 	// TypeRules holds the rules that apply to an entire extension, by
@@ -86,7 +87,8 @@ type Table struct {
 	failClosedPrefixes []string
 }
 
-// Load returns the table. It parses fields.txt on the first call.
+// Load returns the table of supported xDS fields. It parses fields.txt on the
+// first call.
 var Load = sync.OnceValue(func() *Table {
 	t, err := parseTable(embeddedFieldsTxt)
 	if err != nil {
@@ -95,7 +97,7 @@ var Load = sync.OnceValue(func() *Table {
 	return t
 })
 
-// RuleFor returns the rule for the field fd, or a default rule if it is
+// RuleForField returns the rule for the field fd, or a default rule if it is
 // unlisted.
 func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 	// Do not use fd.FullName, because for an extension field it does not
@@ -142,8 +144,9 @@ func parseTable(text string) (*Table, error) {
 	return t, nil
 }
 
-// parseRule parses the three columns of a line. The result's Path is the
-// unprocessed first column.
+// parseRule parses one line of fields.txt, which has three columns separated by
+// "|": the fields, their support class, and a location or reason. The Path of
+// the result is the first column, unparsed.
 func parseRule(line string) (Rule, error) {
 	cols := strings.SplitN(line, "|", 3)
 	if len(cols) != 3 || cols[2] == "" {
@@ -157,7 +160,8 @@ func parseRule(line string) (Rule, error) {
 	return Rule{Path: strings.TrimSpace(cols[0]), Class: SupportClass(class), Reason: strings.TrimSpace(cols[2])}, nil
 }
 
-// addTypeRule adds a "whole" line, which classifies an entire extension type.
+// addTypeRule adds a line of fields.txt that starts with the keyword "whole".
+// Such a line sets the support class of an entire extension type.
 func (t *Table) addTypeRule(line string) error {
 	r, err := parseRule(line)
 	if err != nil {

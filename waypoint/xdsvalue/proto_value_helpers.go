@@ -49,9 +49,10 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 	return p.GetNumerator(), 100
 }
 
-// CompileEach calls compile for each element of list and returns the results.
-// It stops at the first error, and formats the element's index and the error
-// with errFormat, such as "rules[%d]: %w".
+// CompileEach converts each element of a repeated xDS field with the given
+// function and returns the results. It stops at the first error, and wraps it
+// with errFormat, which receives the element's index and the error, as in
+// "rules[%d]: %w".
 func CompileEach[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := slices.Grow([]C(nil), len(list))
 	for i, m := range list {

@@ -143,9 +143,10 @@ func decodeLocality(b []byte, w *Workload, packer *stringPacker) error {
 	return nil
 }
 
-// forEachField calls f for each field of the serialized message b. For a
-// length-delimited field, bytes is the payload. For a varint field, varint is
-// the value. For other wire types both are zero.
+// forEachField calls f for each field of the serialized protobuf message b. f
+// receives the field's number and wire type, the payload of a length-delimited
+// field, and the value of a varint field. The last two are zero where they do
+// not apply.
 func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error) error {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)

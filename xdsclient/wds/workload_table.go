@@ -108,8 +108,8 @@ func (t *Table) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// Update adds the workloads in changed, replacing any with the same UID, and
-// then removes the workloads whose UIDs are in removed.
+// Update adds the given workloads to the table, replacing any with the same
+// UID. It then removes the workloads with the given UIDs.
 func (t *Table) Update(changed []*Workload, removed []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

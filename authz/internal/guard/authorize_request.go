@@ -184,11 +184,12 @@ func ClaimsMetadata(claims map[string]any) (authz.Metadata, error) {
 // contains a value that is not an IP address.
 var ErrInvalidForwardedFor = errors.New("x-forwarded-for contains a value that is not an IP address")
 
-// ClientAddress returns the address of the original client. The argument peer
-// is the remote address of the connection, and lines are the values of
-// x-forwarded-for. Only entries written by trusted proxies are used: starting
-// at peer and reading the header from the end, the result is the first address
-// that is not trusted.
+// ClientAddress returns the IP address of the original client of a request that
+// may have passed through proxies. The argument peer is the remote address of
+// the connection, and forwardedFor holds the values of x-forwarded-for.
+// ClientAddress starts at peer and then reads the header from the end. It
+// returns the first address for which isTrustedProxy is false, so it uses only
+// entries that trusted proxies wrote.
 func ClientAddress(
 	peer netip.Addr, forwardedFor []string, isTrustedProxy func(netip.Addr) bool,
 ) (client netip.Addr, err error) {

@@ -117,8 +117,9 @@ func permissionValues(p *rbacv3.Permission) valueByConditionKey {
 	return nil
 }
 
-// metadataValuePattern returns a single metadata value matcher in policy
-// notation. Several values form an or_match, which parsePermission splits.
+// metadataValuePattern converts an Envoy matcher for one metadata value to the
+// string that an AuthorizationPolicy would use for it. It does not handle an
+// or_match of several values, which parsePermission splits first.
 func metadataValuePattern(v *matcherv3.ValueMatcher) (string, bool) {
 	if l := v.GetListMatch(); l != nil {
 		value, ok := stringMatcherPattern(l.GetOneOf().GetStringMatch())
@@ -164,10 +165,11 @@ func principalValues(p *rbacv3.Principal) valueByConditionKey {
 	return nil
 }
 
-// identityValues decodes the matchers that istiod generates for principals,
-// namespaces, service accounts and trust domains. Whether names are
-// regexp-quoted depends on the istiod version. The quoting is always removed,
-// and the final round-trip check confirms the result.
+// identityValues recovers the AuthorizationPolicy value from a string matcher
+// that istiod generated for a principal, namespace, service account or trust
+// domain. Whether names are regexp-quoted depends on the istiod version. The
+// quoting is always removed, and the recovered policy is later recompiled to
+// confirm the result.
 func identityValues(m *matcherv3.StringMatcher) valueByConditionKey {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")

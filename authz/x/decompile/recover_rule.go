@@ -169,9 +169,10 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (andOperand, error)
 	return it, err
 }
 
-// mergeIntoOperand combines matcherValues into one andOperand, using the
-// condition keys that all elements have in common. It returns an error if there
-// is no such key.
+// mergeIntoOperand combines the values recovered from the alternatives of one
+// RBAC "or" into a single andOperand. It keeps only the AuthorizationPolicy
+// attributes (condition keys) that could have produced every alternative. It
+// returns an error if there is no such attribute.
 func mergeIntoOperand(matcherValues []valueByConditionKey, not bool) (andOperand, bool, error) {
 	out := andOperand{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
@@ -233,9 +234,10 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// assignOperandsToFields assigns each operand in items, in order, to one of
-// fieldKeys. The result is keyed by field, with the prefix "not " for negative
-// fields. It returns false if the operands do not fit that order.
+// assignOperandsToFields maps the operands of an RBAC "and", in order, to the
+// AuthorizationPolicy fields that fieldKeys lists in istiod's order. The result
+// is keyed by field, with the prefix "not " for negative fields such as
+// notPaths. It returns false if the operands do not fit that order.
 func assignOperandsToFields(items []andOperand, fieldKeys []string) (map[string]andOperand, bool) {
 	out, at := map[string]andOperand{}, 0
 	for _, it := range items {

@@ -165,15 +165,18 @@ type Matcher struct{ policySet *authz.PolicySet }
 // Match reports whether r matches the compiled rule.
 func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Policy != "" }
 
-// CompileMatcher compiles only this alternative for the target t. The matcher
-// treats uncertain request attributes in the same way as the action of the
-// alternative's policy does.
+// CompileMatcher returns a Matcher that tests requests against only this
+// combination of a rule's "from" and "to" entries, as compiled for the proxy t.
+// An ambiguous request attribute, such as an unknown client address, does not
+// match if the policy's action is ALLOW. It matches for every other action.
 func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
 	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
 }
 
-// compileRule compiles rule as the only rule of a policy that applies to t. All
-// actions other than ALLOW match in the same way as DENY.
+// compileRule returns a Matcher for one AuthorizationPolicy rule, by compiling
+// it as the only rule of a policy that applies to t. The action determines how
+// ambiguous request attributes are matched. AUDIT and CUSTOM are treated as
+// DENY.
 func compileRule(
 	namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target,
 ) (Matcher, error) {

@@ -43,8 +43,9 @@ func ExampleExpand() {
 	//   header x-team: [a], not [] (spec.rules[0].when[0].values)
 }
 
-// TestDimensionOfConditionKeys verifies that all ways of referring to an
-// attribute map to the same dimension.
+// TestDimensionOfConditionKeys verifies that the different ways in which a
+// policy can refer to one request attribute all map to the same
+// RequestAttribute.
 func TestDimensionOfConditionKeys(t *testing.T) {
 	for key, want := range map[string]string{
 		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source",
@@ -65,9 +66,9 @@ func TestDimensionOfConditionKeys(t *testing.T) {
 	}
 }
 
-// TestUnknownAddressMatchesOnlyDeny verifies that a matcher treats an uncertain
-// attribute as its policy does: a client with an unknown address matches
-// ipBlocks in a DENY policy but not in an ALLOW policy.
+// TestUnknownAddressMatchesOnlyDeny verifies that a client with an unknown IP
+// address matches ipBlocks if the Matcher was compiled from a DENY policy, but
+// not if it was compiled from an ALLOW policy.
 func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 	spec := &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{{
 		From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{IpBlocks: []string{"10.0.0.0/8"}}}},

@@ -227,9 +227,9 @@ func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 	return out
 }
 
-// VerifiesTokens reports whether a proxy with the given rules verifies tokens.
-// If set has no RequestAuthentication at all, the input is inconclusive and
-// tokens are assumed to be verified.
+// VerifiesTokens reports whether a proxy with the given JWT rules verifies
+// tokens. If the manifests in set contain no RequestAuthentication at all, they
+// may be incomplete, so VerifiesTokens assumes that it does.
 func VerifiesTokens(set *manifest.Set, rules []Rule) bool {
 	return len(rules) > 0 || len(set.Authentications) == 0
 }

@@ -7,11 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A patternIndex finds, among thousands of values, those that may cover a given
-// value. Each value is keyed by its literal part: the whole string, the part
-// before or after its wildcard, or its address range. A covering value can then
-// have only a few possible keys: a prefix, suffix or wider range of the covered
-// value, with a length that occurs in the index.
+// A patternIndex finds, among thousands of policy values, those that may match
+// everything that a given value matches. For example, "/api/*" covers
+// "/api/v1".
+//
+// Each value is keyed by its literal part: the whole string, the part before or
+// after its wildcard, or its address range. A covering value can then have only
+// a few possible keys: a prefix, suffix or wider range of the covered value,
+// with a length that occurs in the index.
 type patternIndex struct {
 	// keyLengths holds each key that was added, with its literal field cleared
 	// so that only the length remains.
@@ -27,8 +30,9 @@ type patternKey struct {
 	literal       string
 }
 
-// add records the key of the value v and returns it. It returns false if v
-// cannot cover any value.
+// add registers v, a policy value for the request attribute d, and returns its
+// lookup key, which is based on the literal part of v. It returns false if v
+// can never make another value redundant.
 func (k *patternIndex) add(d dnf.RequestAttribute, v string) (own patternKey, ok bool) {
 	if own, ok = patternKeyOf(d, v); ok {
 		if k.keyLengths == nil {
@@ -61,7 +65,9 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
-// forEachCoveringKey calls f with each key that a value covering v could have.
+// forEachCoveringKey calls f with the lookup key of each pattern that could
+// match everything that v matches, such as a shorter prefix or a wider CIDR
+// range. The string v is a policy value for the request attribute d.
 func (k *patternIndex) forEachCoveringKey(d dnf.RequestAttribute, v string, f func(patternKey)) {
 	own, ok := patternKeyOf(d, v)
 	if !ok {

@@ -8,11 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A coveringRuleIndex finds the rule alternatives that may cover a given
-// alternative, that is, match every request that it matches. A candidate must
-// cover each of the alternative's values, so candidates can be looked up by the
-// keys of their values (see patternIndex). Each candidate is stored under the
-// keys of its constraint with the rarest keys. Even with thousands of
+// A coveringRuleIndex speeds up the search for policy rules that make another
+// rule redundant by matching every request that it matches. It indexes rule
+// alternatives, each of which combines one "from" and one "to" entry of a rule.
+//
+// A covering alternative must match each value of the covered one, so it can be
+// looked up by those values (see patternIndex). Each alternative is stored
+// under the values of its most distinctive constraint. Even with thousands of
 // alternatives for one target, each is then compared with only a few others.
 type coveringRuleIndex struct {
 	patternIndex
@@ -68,8 +70,9 @@ func newCoveringRuleIndex(policies []*lintedPolicy) *coveringRuleIndex {
 	return c
 }
 
-// keysPerConstraint returns one list of index keys for each constraint of the
-// alternative a. It omits a constraint if one of its values has no key.
+// keysPerConstraint returns the keys under which the rule alternative a can be
+// indexed, with one list for each request attribute that a restricts. It omits
+// a restriction that contains a value without a key; see keyForValue.
 func (c *coveringRuleIndex) keysPerConstraint(a *dnf.RuleAlternative) [][]patternKey {
 	var out [][]patternKey
 	for i := range a.Constraints {
@@ -137,8 +140,9 @@ func (c *coveringRuleIndex) keyForValue(a *dnf.RuleAlternative, t *dnf.Constrain
 	return c.add(t.Attribute, v)
 }
 
-// parseClientValue returns the namespace of the clients that v, a value of
-// constraint t, matches. It also returns their service account if v names one.
+// parseClientValue parses v, a value of the policy field t that identifies
+// clients, such as a principal. It returns the namespace of the matching
+// clients, and their service account if v names one.
 func parseClientValue(a *dnf.RuleAlternative, t *dnf.Constraint, v string) (namespace, account string, ok bool) {
 	switch canonicalFieldName(t) {
 	case "principals":

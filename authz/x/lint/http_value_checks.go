@@ -163,7 +163,8 @@ func (l *linter) checkHost(x policyFieldValue) {
 	}
 }
 
-// checkConstraint runs the checks that need all values of t together.
+// checkConstraint runs the lint checks that inspect all values of the policy
+// field t together, as opposed to one value at a time.
 func (l *linter) checkConstraint(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
@@ -290,7 +291,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	}
 	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.targetForCompiling())
 	if err != nil {
-		return // reported by checkValidity
+		return // reported by checkIstiodAcceptsPolicies
 	}
 	var examples []string
 	seen := map[string]bool{}
@@ -340,8 +341,9 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	}
 }
 
-// anyRuleMatches reports whether some rule of p matches r. For an anonymous
-// request and an ALLOW policy, this means that any client may send the request.
+// anyRuleMatches reports whether some rule of the policy p matches the request
+// r. If r has no identity and p is an ALLOW policy, a match means that any
+// client may send that request.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
 	return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
 		m, err := a.CompileMatcher(l.targetForCompiling())

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// checkJWTPolicies cross-checks AuthorizationPolicies and
-// RequestAuthentications.
+// checkJWTPolicies reports mismatches between AuthorizationPolicies that test
+// JWTs and the RequestAuthentications that verify those tokens.
 func (l *linter) checkJWTPolicies() {
 	authenticated, demanded := l.pairPoliciesWithAuthentications()
 	for _, p := range l.policies {

@@ -1,8 +1,8 @@
 package lint
 
-// Rules returns all lint rules. Their IDs are stable. The rules after
-// custom-field concern which proxies enforce a policy and correspond to the
-// pitfalls that package istio finds.
+// Rules returns all lint rules. Their IDs are stable. The rules that are listed
+// after the ID "custom-field" concern which proxies enforce a policy, and
+// correspond to the values of istio.Pitfall.ID.
 func Rules() []Rule {
 	return []Rule{
 		{"invalid", Error, "istiod would reject the policy"},

@@ -34,7 +34,7 @@ type linter struct {
 	requestSampleCache  map[string]*requestSample
 	sampleSearchCount   int // samples requested; see maxSampleSearches
 	proposedEdits       []proposedEdit
-	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkMesh
+	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
 	constraintsCachePolicy *lintedPolicy
 	cachedConstraints      []dnf.Constraint
@@ -82,7 +82,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 			Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
 			alternatives: byPolicy[i],
 		}
-		// checkValidity reports invalid values.
+		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
 		p.actionKey, p.targets = actionKeyOf(p), proxypath.GuaranteedTargets(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
@@ -95,8 +95,9 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// compileTarget returns the Istio target for which the linter compiles parts of
-// policies. Only its trust domains matter.
+// targetForCompiling returns a stand-in proxy description that the linter
+// passes to package istio when it compiles individual policy rules and values.
+// Only its trust domains affect the result.
 func (l *linter) targetForCompiling() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
@@ -168,8 +169,8 @@ func (p *lintedPolicy) isAllow() bool { return p.action() == securityv1beta1.Aut
 
 func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
 
-// describeNeverMatchEffect returns a message fragment that describes the effect
-// of a rule of p that never matches.
+// describeNeverMatchEffect returns the part of a lint message that states the
+// consequence for requests if a rule of the policy p never matches.
 func (p *lintedPolicy) describeNeverMatchEffect() string {
 	if p.isAllow() {
 		return "so it allows nothing"
@@ -180,9 +181,10 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 	return "so it has no effect"
 }
 
-// policyConstraints returns the constraints of all rules of p, each listed
-// once. The last result is cached because consecutive calls are usually for the
-// same policy.
+// policyConstraints returns the restrictions on request attributes, such as
+// lists of paths or principals, from all rules of p. Each is listed once. The
+// last result is cached because consecutive calls are usually for the same
+// policy.
 func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
 	if l.constraintsCachePolicy == p {
 		return l.cachedConstraints
@@ -202,8 +204,9 @@ func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
 	return out
 }
 
-// forEachValue calls f with each value of t, the value's field path, and
-// whether the value is negated.
+// forEachValue calls f for each value of the policy field t. It passes the
+// value, its field path, and whether it is from the negative form of the field,
+// such as notPaths.
 func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
 	for i, v := range t.Values {
 		f(v, fmt.Sprintf("%s[%d]", t.FieldPath, i), false)

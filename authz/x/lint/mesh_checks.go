@@ -18,7 +18,8 @@ import (
 
 const gatewayGroup = "gateway.networking.k8s.io"
 
-// checkMesh checks each policy against the mesh resources that it applies to.
+// checkPoliciesAgainstMesh checks each policy against the mesh resources that
+// it applies to.
 func (l *linter) checkPoliciesAgainstMesh() {
 	m := l.manifests.Mesh
 	m.Policies = l.manifests.IstioPolicies()
@@ -43,8 +44,8 @@ func (l *linter) checkPoliciesAgainstMesh() {
 	l.reportUnknownEnforcers(unplaced)
 }
 
-// reportPitfalls reports the pitfalls that package istio found while
-// determining which proxies enforce p.
+// reportPitfalls adds a lint finding for the misconfigurations that package
+// istio detected while it determined which proxies enforce the policy p.
 func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 	for _, t := range traps {
 		field := "spec"
@@ -257,9 +258,10 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 	}
 }
 
-// mayBeDefinedElsewhere reports whether the missing target o is likely to be
-// defined in another repository. This is the case if the input describes only
-// part of a mesh and none of the existing names resembles o's.
+// mayBeDefinedElsewhere reports whether o, a targetRef target that is missing
+// from the manifests, is probably defined in another repository rather than
+// misspelled. That is the case if the manifests describe only part of a mesh
+// and no name in the list existing resembles the name of o.
 func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
@@ -316,7 +318,8 @@ func (p *lintedPolicy) targetsIngressGateway() bool {
 		slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
-// checkServices checks p against the ports of the Services that it targets.
+// checkTargetedServicePorts checks p against the ports of the Services that it
+// targets.
 func (l *linter) checkTargetedServicePorts(p *lintedPolicy) {
 	for i, ref := range p.targetRefs {
 		s := l.manifests.Service(ref)
@@ -429,7 +432,8 @@ func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
 	}
 }
 
-// canMatchPort reports whether a can match a request to port.
+// canMatchPort reports whether the rule alternative a can match a request to
+// the given destination port.
 func canMatchPort(a *dnf.RuleAlternative, port string) bool {
 	for _, t := range a.Constraints {
 		if t.Attribute.Kind == dnf.Port &&
@@ -605,8 +609,9 @@ func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) 
 	}
 }
 
-// isZtunnelOnly reports whether only ztunnel enforces p. If the policy's pods
-// are not in the input, the data plane mode of its Namespace decides.
+// isZtunnelOnly reports whether ztunnel is the only kind of proxy that enforces
+// the policy p. If the policy's pods are not in the manifests, the result is
+// based on the data plane mode of the policy's Namespace.
 func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	if len(e.By) > 0 {
 		return !slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByZtunnel })
@@ -617,8 +622,8 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectsGateway(p.Namespace, labels)
 }
 
-// checkValidity validates the annotations of each policy and compiles the
-// policy for its target, as istiod would.
+// checkIstiodAcceptsPolicies validates the annotations of each policy and
+// compiles the policy for its target, as istiod would.
 func (l *linter) checkIstiodAcceptsPolicies() {
 	known := Rules()
 	for _, p := range l.policies {

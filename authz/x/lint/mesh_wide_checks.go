@@ -30,7 +30,8 @@ func (l *linter) meshWideAllowAllRule(p *lintedPolicy) int {
 	return -1
 }
 
-// restrictsRequests reports whether some HTTP request fails the constraint t.
+// restrictsRequests reports whether the policy field t excludes at least one
+// possible HTTP request, as opposed to matching all of them.
 func restrictsRequests(t dnf.Constraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path

@@ -18,10 +18,11 @@ type policyGroupKey struct {
 	actionKey string
 }
 
-// enclosingPolicyGroups returns groups that together contain every policy that
-// has the given action key (see actionKeyOf) and applies wherever p does. This
-// includes p itself if its key matches. The groups can contain other policies
-// too; use isWithinScopeOf to filter them.
+// enclosingPolicyGroups returns groups of policies that together contain every
+// policy that applies to all targets of p and has the action, dry-run flag and
+// provider encoded in actionKey (see actionKeyOf). That includes p itself if
+// its key matches. The groups can contain other policies too; use
+// isWithinScopeOf to filter them.
 func (l *linter) enclosingPolicyGroups(p *lintedPolicy, actionKey string) []*policyGroup {
 	if len(p.targets) == 0 {
 		return nil
@@ -67,6 +68,6 @@ func actionKeyOf(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// denyActionKey is the action key of enforced DENY policies, which take
-// precedence over ALLOW policies.
+// denyActionKey is the value that actionKeyOf returns for a DENY policy that is
+// not a dry run. Such policies take precedence over ALLOW policies.
 const denyActionKey = "DENY false "

@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A ruleRelationProver proves relations between the rules and patterns of
-// policies in a mesh, such as that one covers another. A false result always
-// means "not proved", not "disproved".
+// A ruleRelationProver proves facts about pairs of policy rules or values
+// without trying all requests. For example, it proves that one rule matches
+// every request that another matches, or that no request matches both. A false
+// result always means "not proved", not "disproved".
 type ruleRelationProver struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher // compiled constraints
@@ -73,9 +74,9 @@ func (pr ruleRelationProver) anyConstraintSatisfies(
 	return false
 }
 
-// anyValueCovers reports whether the values of constraint t match everything
-// that v, a value of constraint o, matches. Constraint t belongs to the
-// alternative a, and o to the alternative b.
+// anyValueCovers reports whether the values of the policy field t match every
+// request that the single value v matches. The field t belongs to the rule
+// alternative a. The value v is from the field o of the rule alternative b.
 func (pr ruleRelationProver) anyValueCovers(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
 ) bool {
@@ -118,8 +119,10 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 	return a.Policy().Namespace
 }
 
-// avoidsNegatedValue reports whether no request that matches v, a value of
-// constraint o, also matches n, a negated value of constraint t.
+// avoidsNegatedValue reports whether the policy values v and n provably have no
+// matching request in common. The value n is excluded by the field t of the
+// rule alternative a, as in notPaths. The value v is required by the field o of
+// the rule alternative b.
 func (pr ruleRelationProver) avoidsNegatedValue(
 	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
 ) bool {
@@ -176,8 +179,9 @@ func canonicalFieldName(t *dnf.Constraint) string {
 	return t.Name
 }
 
-// sameValueSyntax reports whether a value has the same meaning in the
-// constraints t and o. They belong to the alternatives a and b, respectively.
+// sameValueSyntax reports whether the same string would match the same requests
+// in the policy fields t and o, so that their values can be compared as text.
+// The fields belong to the rule alternatives a and b, respectively.
 func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -200,10 +204,10 @@ func isSingleValued(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// requestsForExactValue returns one request for each attribute value that v, a
-// value of t without wildcards, matches. A principal yields several requests
-// because it is expanded to all of the mesh's trust domains. The result is nil
-// if the matching values cannot be enumerated.
+// requestsForExactValue returns one request for each attribute value that the
+// wildcard-free policy value v matches in the field t. A principal yields
+// several requests because it is expanded to all of the mesh's trust domains.
+// The result is nil if the matching values cannot be enumerated.
 func (pr ruleRelationProver) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -273,8 +277,9 @@ func (pr ruleRelationProver) qualifiedValues(t *dnf.Constraint, v, namespace str
 	return []string{v}
 }
 
-// valueCovers reports whether the value x of t matches everything that the
-// value y of o matches. The constraints must have the same value syntax.
+// valueCovers reports whether the value x of the policy field t matches every
+// request that the value y of the field o matches. Strings must have the same
+// meaning in both fields; see sameValueSyntax.
 func (pr ruleRelationProver) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
 		return anyMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {
@@ -283,8 +288,9 @@ func (pr ruleRelationProver) valueCovers(t *dnf.Constraint, x string, o *dnf.Con
 	})
 }
 
-// valuesDisjoint reports whether nothing matches both the value x of t and the
-// value y of o. The constraints must have the same value syntax.
+// valuesDisjoint reports whether no request matches both the value x of the
+// policy field t and the value y of the field o. Strings must have the same
+// meaning in both fields; see sameValueSyntax.
 func (pr ruleRelationProver) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.qualifiedValues(o, y, namespace), func(w string) bool {
 		return allMatch(pr.qualifiedValues(t, x, namespace), func(v string) bool {

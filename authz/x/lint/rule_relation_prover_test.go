@@ -14,10 +14,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// TestProverIsSound checks the prover's results for random pairs of rules
-// against requests generated from their constants. A covered rule must not
-// match a request that the covering rule does not match, and a contradictory
-// rule must match no request.
+// TestProverIsSound verifies that ruleRelationProver never claims a false
+// relation between two random policy rules. It evaluates requests that are
+// generated from the values in the rules. If one rule is said to cover another,
+// it must match every request that the other matches. A rule that is said to be
+// contradictory must match no request.
 func TestProverIsSound(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	pr := newRuleRelationProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})

@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// checkRuleStructure checks how the rules of each policy are composed.
+// checkRuleStructure runs the lint checks that concern the layout of each
+// policy's rules, as opposed to individual values. One example is a rule that
+// an extra YAML dash has split in two.
 func (l *linter) checkRuleStructure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
@@ -135,8 +137,9 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	})
 }
 
-// describePartialRule returns a message fragment that describes the effect of a
-// rule of p that has only the sections listed in parts.
+// describePartialRule returns the part of a lint message that states what an
+// incomplete rule of p does to requests. The argument parts lists the sections
+// that the rule has, out of "from", "to" and "when".
 func (p *lintedPolicy) describePartialRule(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
@@ -172,8 +175,9 @@ func ruleSections(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// checkOnlyNegativeFields reports rule i of an ALLOW policy if one of its
-// alternatives has only negative fields.
+// checkOnlyNegativeFields reports rule i of the ALLOW policy p if the rule can
+// match through negative fields only, such as notPaths, without any positive
+// field.
 func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
@@ -206,9 +210,9 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 	}
 }
 
-// hasRulesForExcludedValues reports whether every value that t excludes is
-// listed as a positive value elsewhere in p. If so, the author has considered
-// both cases.
+// matchesNotValuesElsewhere reports whether every value that the field t
+// excludes, such as an entry of notPaths, is also listed in a positive field
+// elsewhere in the policy p. If so, the author has considered both cases.
 func (p *lintedPolicy) matchesNotValuesElsewhere(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.RuleAlternative) bool {
@@ -305,8 +309,9 @@ func (pr ruleRelationProver) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Ru
 	})
 }
 
-// checkDuplicateValues reports values that are covered by another value in the
-// same list.
+// checkDuplicateValues reports each value of a policy field that is redundant,
+// because another value in the same list already matches everything that it
+// matches.
 func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, values []string, field string) {
 	if len(values) < 2 {
 		return
@@ -342,8 +347,10 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 }
 
-// checkAdditiveAllows reports pairs of ALLOW policies for the same target in
-// which one restricts only the clients and the other only the operations.
+// checkSplitAllowPolicies reports two ALLOW policies for the same target if one
+// restricts only the clients and the other only the operations. ALLOW policies
+// are combined with "or", so a request needs to satisfy only one of the two
+// restrictions.
 func (l *linter) checkSplitAllowPolicies() {
 	const listed = 5 // maximum findings per policy
 	only := map[*policyGroup]map[string][]*lintedPolicy{}

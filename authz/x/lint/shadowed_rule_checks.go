@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// checkShadowing reports rules that can never affect a decision.
+// checkShadowing reports policy rules that can never affect a decision, because
+// other rules already match all of their requests.
 func (l *linter) checkShadowing() {
 	pr := newRuleRelationProver(l.targetForCompiling())
 	type ruleRef struct {
@@ -52,8 +53,8 @@ func (l *linter) checkShadowing() {
 	l.requestSampleCache = map[string]*requestSample{} // release the samples, which are large
 }
 
-// ruleAlternatives returns the alternatives of the rule of p with the given
-// index.
+// ruleAlternatives returns the ways in which the rule of p with the given index
+// can match, one for each combination of its "from" and "to" entries.
 func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 	var out []*dnf.RuleAlternative
 	for i := range p.alternatives {
@@ -64,9 +65,11 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 	return out
 }
 
-// checkShadowedRule reports a rule if each of its alternatives is covered by an
-// alternative of another rule, and returns whether that is the case. If two
-// rules cover each other, only the later one is reported.
+// checkShadowedRule adds a finding if a policy rule is redundant, and reports
+// whether it is. A rule is redundant if, for each of ownAlternatives (its
+// combinations of "from" and "to" entries), another rule matches all of the
+// same requests. If two rules make each other redundant, only the later one
+// gets a finding.
 func (l *linter) checkShadowedRule(
 	pr ruleRelationProver, index, rule int, ownAlternatives []*dnf.RuleAlternative,
 ) bool {
@@ -122,14 +125,16 @@ func (l *linter) checkShadowedRule(
 // that are not necessarily applied together.
 const ifBothAppliedMessagePrefix = "If both policies are applied: "
 
-// inSeparateExamples reports whether p and o belong to different examples and
-// so are not necessarily applied together.
+// inSeparateExamples reports whether the policies p and o are from different
+// examples in a repository of sample manifests. Such policies are not
+// necessarily applied to the same cluster.
 func (l *linter) inSeparateExamples(p, o *lintedPolicy) bool {
 	return l.separateExamples && filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
-// checkDenyCoversAllow reports an ALLOW rule if each of its alternatives is
-// covered by a DENY rule, and returns whether that is the case.
+// checkDenyCoversAllow adds a finding if DENY rules match every request that
+// the given ALLOW rule of p matches, and reports whether they do.
+// ownAlternatives lists the rule's combinations of "from" and "to" entries.
 func (l *linter) checkDenyCoversAllow(
 	pr ruleRelationProver, p *lintedPolicy, rule int, ownAlternatives []*dnf.RuleAlternative,
 ) bool {
@@ -177,8 +182,10 @@ const (
 	maxCachedSamples = 24
 )
 
-// A requestSample holds requests generated from the constants of policies that
-// apply together, and matchers for the rules of those policies.
+// A requestSample holds test requests that the linter uses to find out whether
+// a rule has any effect. They are generated from the values, such as paths and
+// principals, in policies that apply to the same target. The sample also holds
+// a matcher for each rule of those policies.
 type requestSample struct {
 	requests []*authz.Request
 	matchers []ruleMatcher
@@ -246,9 +253,10 @@ func (l *linter) checkPossiblyShadowed(
 	}
 }
 
-// findExclusiveMatch reports whether a request in the sample matches the given
-// rule of p and no other rule. If there is no such request, matched is the
-// number of requests that the rule matches.
+// findExclusiveMatch reports whether some generated test request in c matches
+// the given rule of p and no other rule, which proves that the rule has an
+// effect. If there is no such request, the second result is the number of test
+// requests that the rule matches.
 func (c *requestSample) findExclusiveMatch(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
@@ -271,9 +279,9 @@ func (c *requestSample) findExclusiveMatch(
 	return false, matched
 }
 
-// isDisjointFromOtherRules reports whether the given rule of p has an
-// alternative that provably shares no request with any other rule of the
-// policies in members.
+// isDisjointFromOtherRules reports whether the given rule of p provably has a
+// combination of "from" and "to" entries whose requests no other rule matches.
+// It compares the rule with those of the policies in the slice members.
 func (pr ruleRelationProver) isDisjointFromOtherRules(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
@@ -345,9 +353,11 @@ func (l *linter) comparablePolicies(p *lintedPolicy) []*lintedPolicy {
 	return out
 }
 
-// sampleRequests generates up to limit requests from the constants of the
-// policies in members, and compiles a matcher for each rule alternative. It
-// returns nil if the policies do not compile or maxSampleSearches is exceeded.
+// sampleRequests generates up to limit test requests from the values, such as
+// paths and principals, in the given policies. It also compiles a matcher for
+// each rule alternative of those policies. It returns nil if the policies do
+// not compile or if the linter has already requested more than
+// maxSampleSearches samples.
 func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy

@@ -61,17 +61,18 @@ type proposedEdit struct {
 // findings have only hints.
 const maxVerifiedFixes = 2000
 
-// proposeEdit proposes a fix for the most recent finding: replace the value at
-// the path field of policy p with the given values. It does nothing if reported
-// is false, which means that no finding was added.
+// proposeEdit suggests a fix for the most recent lint finding. The fix replaces
+// the value at the given field path of policy p with the given values. Pass
+// false for the argument reported if no finding was added; proposeEdit then
+// does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.verifyingFix {
 		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
 	}
 }
 
-// verifyFixes verifies the proposed edits and attaches those that pass to their
-// findings.
+// attachVerifiedFixes verifies the proposed edits and attaches those that pass
+// to their findings.
 func (l *linter) attachVerifiedFixes() {
 	type place struct {
 		p    *lintedPolicy
@@ -144,10 +145,11 @@ func (l *linter) countFindingsInIsolation(p *lintedPolicy, spec *securityv1beta1
 	return out
 }
 
-// editHasNoSideEffects evaluates generated requests against the rule before and
-// after the edit o. It reports whether every request whose decision changes
-// involves the corrected value. If the edit removes a value or a rule, no
-// decision may change.
+// editHasNoSideEffects reports whether the suggested fix o changes only the
+// decisions that it is meant to change. It evaluates generated requests against
+// the policy specs from before and after the edit. Every request whose decision
+// changes must involve the corrected value. If the edit removes a value or a
+// rule, no decision may change.
 func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") {
@@ -291,9 +293,9 @@ func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1
 	}
 }
 
-// isolateValue returns a copy of s in which each list on the path to field
-// contains only the entry on that path. It also returns the path of the value
-// in the copy.
+// isolateValue returns a copy of the policy spec s that is reduced to the value
+// at the given field path. Each list on that path keeps only the entry that
+// leads to the value. The second result is the value's field path in the copy.
 func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
 	m := out.ProtoReflect()

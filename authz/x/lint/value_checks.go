@@ -33,7 +33,7 @@ func (l *linter) checkValues() {
 
 func (l *linter) checkValue(t dnf.Constraint, x policyFieldValue) {
 	if x.value == "" {
-		return // reported by checkValidity
+		return // reported by checkIstiodAcceptsPolicies
 	}
 	switch t.Name {
 	case "principals", "source.principal":
@@ -73,7 +73,8 @@ func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool
 	return l.reportFinding(x.policy, rule, x.fieldPath, text, hint)
 }
 
-// reportWithReplacement reports x and proposes replacing it with values.
+// reportWithReplacement adds a lint finding for the policy value x, with a
+// suggested fix that replaces x with the given values.
 func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
@@ -81,8 +82,8 @@ func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, va
 		x.policy, x.fieldPath, values...)
 }
 
-// describeNeverMatchEffect returns a message fragment that describes the effect
-// if x never matches.
+// describeNeverMatchEffect returns the part of a lint message that states the
+// consequence for requests if the policy value x never matches.
 func (x policyFieldValue) describeNeverMatchEffect() string {
 	if x.negated {
 		return "so the exception has no effect"

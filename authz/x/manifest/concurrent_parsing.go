@@ -16,9 +16,9 @@ type parseQueue struct {
 	pendingReads []func(*manifestReader)
 }
 
-// parseAheadLimit returns how many files may be parsed before the reader
-// consumes them. The limit keeps all CPUs busy while a large file is being
-// parsed, and keeps memory use low.
+// parseAheadLimit returns how many manifest files may be parsed in the
+// background before the manifestReader processes them. The limit keeps all CPUs
+// busy while a large file is being parsed, and keeps memory use low.
 func parseAheadLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.

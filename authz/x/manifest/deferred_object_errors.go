@@ -14,8 +14,9 @@ import (
 // placeholders. Such an object is omitted if it was found in a directory and no
 // policy depends on it.
 
-// An invalidObject is an object from a repository whose errors are deferred
-// until it is known whether a policy depends on it.
+// An invalidObject is a Kubernetes object that was found in a directory and
+// failed to decode. Its errors are held back until all policies have been read,
+// and are reported only if the object turns out to matter to them.
 type invalidObject struct {
 	istio.Object
 	isWaypoint bool
@@ -23,15 +24,16 @@ type invalidObject struct {
 	text       []byte
 }
 
-// inRepository reports whether the current file was found in a directory whose
-// unreadable parts may be skipped. See [Options.SkipUnreadableInput].
+// maySkipCurrentFile reports whether the current file was found in a directory
+// whose unreadable parts may be skipped. See [Options.SkipUnreadableInput].
 func (r *manifestReader) maySkipCurrentFile() bool {
 	return r.fromDirectory && r.options.SkipUnreadableInput
 }
 
-// deferObjectErrors moves r.errors[from:], the errors of the object n, to
-// r.invalidObjects if n may be omitted. The errors are reinstated if a policy
-// turns out to depend on the object.
+// deferObjectErrors holds back the errors of the invalid Kubernetes object n if
+// the object can be omitted. It moves r.errors[firstErrorIndex:] to
+// r.invalidObjects. The errors are reported after all if a policy turns out to
+// depend on the object.
 func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode) {
 	if n.kind != kindObject {
 		return
@@ -53,9 +55,10 @@ func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode)
 	})
 }
 
-// mayAffectDecisions reports whether the invalid object n is a policy, possibly
-// with a misspelled kind, or contains a MeshConfig that a cluster could accept.
-// The parameter first is the object's first error.
+// mayAffectDecisions reports whether omitting the invalid object n could change
+// authorization decisions. That is the case if n is a policy, possibly with a
+// misspelled kind, or contains a MeshConfig that a cluster could accept.
+// firstErr is the object's first error.
 func mayAffectDecisions(n *documentNode, firstErr *Error) bool {
 	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||

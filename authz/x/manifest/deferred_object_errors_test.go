@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// TestSkippingRequiresRepositoryOption verifies that Load skips input that
-// decisions may depend on only if the caller sets Options.SkipUnreadableInput.
+// TestSkippingRequiresRepositoryOption covers unreadable manifests that could
+// affect authorization decisions. It verifies that Load skips them only if the
+// caller sets Options.SkipUnreadableInput.
 func TestSkippingRequiresRepositoryOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"

@@ -19,9 +19,9 @@ type documentNode struct { // 80 bytes; large inputs have millions
 	listItems     []*documentNode
 }
 
-// originalText returns a number or boolean as it was spelled in the input. If
-// that spelling differs from the JSON form, the parser stores it as the name of
-// the node's only member.
+// originalText returns the number or boolean n as it was spelled in the
+// manifest. If that spelling differs from the JSON form, the parser keeps it in
+// n.members[0].name.
 func (n *documentNode) originalText() string {
 	if (n.kind == kindNumber || n.kind == kindBool) && len(n.members) > 0 {
 		return n.members[0].name

@@ -202,8 +202,8 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// nextIndexForKind returns the index that the next object of the given kind
-// will have in its list.
+// nextIndexForKind returns the position that the next Kubernetes object of the
+// given kind will have in the Set's slice for that kind, such as s.Policies.
 func (s *Set) nextIndexForKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":

@@ -90,8 +90,9 @@ func (c *FilterChain) Compile() (authz.Chain, error) {
 	return out, nil
 }
 
-// providerName returns the extension provider to which f delegates requests, as
-// encoded in the names of its shadow rules. It returns "" for any other filter.
+// providerName returns the name of the extension provider to which the RBAC
+// filter f delegates requests for CUSTOM policies. The name is taken from the
+// names of the filter's shadow rules. It returns "" for any other filter.
 func (f *Filter) providerName() string {
 	rules, prefix := f.HTTPRBAC.GetShadowRules(), f.HTTPRBAC.GetShadowRulesStatPrefix()
 	if f.NetworkRBAC != nil {

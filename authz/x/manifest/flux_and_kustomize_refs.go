@@ -39,9 +39,9 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 	return false
 }
 
-// followReferences adds all files and directories that the files found so far
-// refer to. The lists w.foundFiles and w.unbuiltKustomizationDirs grow while it
-// runs.
+// followReferences adds to the input all files and directories that are
+// referenced by the kustomizations and Flux Kustomizations found so far. The
+// lists w.foundFiles and w.unbuiltKustomizationDirs grow while it runs.
 func (w *inputFileWalker) followReferences(root string) {
 	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
 		if files < len(w.foundFiles) {
@@ -72,9 +72,10 @@ func kustomizationResources(k *documentNode) []*documentNode {
 		k.memberValue("components").elements())
 }
 
-// followFluxKustomizations adds the directories that the Flux Kustomizations in
-// text apply. The text was read from file in the directory dir, which was
-// reached from the input path root.
+// followFluxKustomizations adds to the input the directories that Flux
+// Kustomization objects apply. The argument text holds the contents of the
+// named file, which is in the directory dir. The argument root is the path
+// passed to Load under which the file was found.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
 	if !w.reader.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
@@ -240,9 +241,9 @@ func withMember(n *documentNode, name string, value *documentNode) *documentNode
 	return &out
 }
 
-// recordSkippedPatches records the patches and replacements of the
-// kustomization k that modify policies as skipped input, because k was not
-// built. It reports whether there are any such patches. For a Flux
+// recordSkippedPatches handles a kustomization k that was not built, so that
+// its patches are not applied. It adds the patches and replacements that modify
+// policies to Set.SkippedInputs, and reports whether there are any. For a Flux
 // Kustomization, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
 	if !w.reader.options.SkipUnreadableInput {
@@ -272,10 +273,10 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	return found
 }
 
-// recordUnavailableResources records as skipped input the resources that the
-// unbuilt kustomization k refers to outside the repository. They are treated as
-// possibly containing policies if the caller named dir, or if k patches
-// policies or sets a namespace.
+// recordUnavailableResources handles a kustomization k that was not built. It
+// adds the resources that k refers to outside the repository to
+// Set.SkippedInputs. They are assumed to possibly contain policies if dir was
+// passed to Load, or if k patches policies or sets a namespace.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
 	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
 		return

@@ -26,8 +26,8 @@ type InputVariant struct {
 	*Set
 }
 
-// maxVariants limits the number of variants, each of which requires reading the
-// input again.
+// maxVariants limits how many overlays or environments of a repository
+// LoadVariants loads. Each of them requires reading the manifests again.
 const maxVariants = 30
 
 // LoadVariants is like [Load] but accepts an input with conflicting definitions
@@ -156,8 +156,8 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]InputVari
 	}
 }
 
-// An UnknownVariantError reports that the chosen directory does not contain a
-// variant.
+// An UnknownVariantError reports that the directory passed to [LoadVariants] is
+// not one of the overlays or environments in the manifests.
 type UnknownVariantError struct {
 	Dir string
 	// KnownDirs lists the directories that can be chosen.
@@ -212,9 +212,9 @@ func divergingPrefixes(a, b string) (string, string) {
 	return join(x), join(y)
 }
 
-// load loads the input variant in the directory named by the argument first,
-// together with every directory that is compatible with it. It also returns the
-// list of directories that it included.
+// load loads the manifests of the overlay or environment in variantDir,
+// together with every directory whose definitions do not conflict with it. It
+// also returns the list of directories that it included.
 func (v *variantLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}

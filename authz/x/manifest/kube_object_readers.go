@@ -23,8 +23,9 @@ type kindHandler struct {
 	affectsEnforcement bool
 }
 
-// isRelevantToPolicies reports whether o contributes to the Set. Of all
-// ConfigMaps, only istiod's does.
+// isRelevantToPolicies reports whether the Kubernetes object o can affect
+// authorization and must therefore be read. Of all ConfigMaps, only the one
+// with istiod's MeshConfig is relevant.
 func (o *kubeObject) isRelevantToPolicies() bool {
 	return o.Kind != "ConfigMap" || isMeshConfigMap(o.Metadata.Name)
 }

@@ -146,10 +146,11 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 	}
 }
 
-// locationToEdit returns the location of field in the last source document,
-// base or patch, that has the same value for it as the built policy. If no
-// document has that value, it returns the location of the patch that most
-// likely set it.
+// locationToEdit returns the file and line that a user must edit to change the
+// given field of a policy that kustomize built. That is the last source
+// document, base or patch, with the same value for the field as the built
+// policy. If no document has that value, it returns the location of the patch
+// that most likely set it.
 func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
 	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")

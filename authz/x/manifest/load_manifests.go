@@ -231,9 +231,9 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 	w.foundFiles, w.unbuiltKustomizationDirs = nil, nil
 }
 
-// reserveInputBytes adds the size of file to the input total before the file is
-// read. It returns false if the total exceeds maxInputBytes, and reports an
-// error the first time that happens.
+// reserveInputBytes adds the size of a manifest file to the total size of all
+// files, before the file is read. It returns false if the total exceeds
+// maxInputBytes, and records an error the first time that happens.
 func (w *inputFileWalker) reserveInputBytes(file string, size int64) bool {
 	before := w.totalBytes
 	w.totalBytes += size
@@ -379,10 +379,9 @@ func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason s
 	r.resultSet.IgnoredInputs = append(r.resultSet.IgnoredInputs, IgnoredInput{at, subject, reason})
 }
 
-// recordOmittedInput adds input to Set.IgnoredInputs, like recordIgnoredInput,
-// and also counts it in Set.OmittedInputCount. It is used for input in a
-// directory that cannot be read as a manifest, such as the files of other
-// tools.
+// recordOmittedInput records a file or document that was found in a directory
+// but cannot be read as a manifest, such as the configuration of another tool.
+// It adds an entry to Set.IgnoredInputs and increments Set.OmittedInputCount.
 func (r *manifestReader) recordOmittedInput(at SourceLocation, subject, reason string) {
 	r.resultSet.OmittedInputCount++
 	r.recordIgnoredInput(at, subject, reason)
@@ -519,9 +518,10 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	}
 }
 
-// isOtherToolConfig reports whether the document n holds the settings of
-// another tool. It returns false for a Kubernetes object that only lacks a line
-// such as its kind, because that error must be reported to the author.
+// isOtherToolConfig reports whether the document n is the configuration file of
+// an unrelated tool rather than a Kubernetes object. It returns false for a
+// Kubernetes object that only lacks a line such as its kind, because that error
+// must be reported to the author.
 func (r *manifestReader) isOtherToolConfig(n *documentNode, kind string) bool {
 	if n.kind != kindObject {
 		return true

@@ -232,9 +232,10 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 }
 
-// TestConflictingMeshConfigsBecomeVariants verifies that each MeshConfig in a
-// repository becomes a variant, and that unknown fields of other releases are
-// ignored unless they affect authorization.
+// TestConflictingMeshConfigsBecomeVariants verifies that LoadVariants returns a
+// separate InputVariant for each of the conflicting MeshConfigs in a
+// repository. It also verifies that unknown MeshConfig fields from other Istio
+// releases are ignored unless they affect authorization.
 func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 	mesh := func(text string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  " +

@@ -27,8 +27,9 @@ const (
 
 type labels = map[string]string
 
-// A meshState holds the mesh resources until the labels of all namespaces are
-// known, since a Namespace may appear later in the input. It also keeps the
+// A meshState holds the Namespaces, Services and workloads that have been read
+// from the manifests. They are kept here until the labels of all namespaces are
+// known, because a Namespace may appear after its contents. It also keeps the
 // details for which istio.Mesh has no fields.
 type meshState struct {
 	namespaceLabels       map[string]labels

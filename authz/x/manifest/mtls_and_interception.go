@@ -83,8 +83,9 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 	return modes
 }
 
-// possibleModes returns the modes that p allows for port, given the modes
-// inherited from the enclosing scope.
+// possibleModes returns the mutual TLS modes that may be in effect on the given
+// port under the PeerAuthentication p. The argument inherited holds the modes
+// from the enclosing namespace-wide or mesh-wide setting.
 func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
 	resolve := func(mode string, inherited []MTLSSetting) []MTLSSetting {
 		switch mode {

@@ -151,7 +151,8 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 		ObjectName(o), ObjectName(nearest))
 }
 
-// noTargetError returns an error that explains why the input has no target.
+// noTargetError returns an error that explains why the manifests contain no
+// Service, ServiceEntry or Gateway for which requests can be evaluated.
 func (s *Set) noTargetError() error {
 	if len(s.Policies) == 0 {
 		return errors.New("no AuthorizationPolicy found in the input; to evaluate the request anyway, specify a " +
@@ -251,9 +252,10 @@ func targetSuggestion(name string) string {
 	return fmt.Sprintf(", such as Service/%s/%s", namespace, service)
 }
 
-// CandidateTargets returns the possible targets, sorted by name. These are the
-// Services and ServiceEntries that policies refer to or that use a waypoint,
-// and the Gateways that policies refer to and that no known Service uses.
+// CandidateTargets returns the objects for which requests can be evaluated,
+// sorted by name. They include the Services and ServiceEntries that policies
+// refer to or that use a waypoint. They also include the Gateways that policies
+// refer to and that no known Service uses.
 func (s *Set) CandidateTargets() []istio.Object {
 	var out []istio.Object
 	served, known := map[istio.Object]bool{}, map[istio.Object]bool{}
@@ -403,9 +405,10 @@ func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
 	return nil
 }
 
-// waypointOf returns the waypoint that serves t, unless the argument chosen
-// names another one. If the input does not show the waypoint but has only one
-// candidate, it returns that candidate and adds a note to t.
+// waypointOf returns the waypoint that serves the destination t, or the one
+// named by waypointOverride if that is not empty. If the manifests do not show
+// which waypoint serves t but contain only one candidate, it returns that
+// candidate and adds a note to t.
 func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, error) {
 	if waypointOverride != "" {
 		namespace, name, ok := strings.Cut(waypointOverride, "/")

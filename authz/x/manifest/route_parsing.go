@@ -99,9 +99,10 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 	}
 }
 
-// virtualServiceMatches reads the match conditions of a VirtualService rule.
-// The first match that applies wins, so the matches are ranked after the
-// precedingCount matches of earlier rules.
+// virtualServiceMatches converts the match conditions of one VirtualService
+// rule and assigns their precedence. The first match that applies wins, so they
+// rank after those of the earlier rules. precedingCount is the number of
+// matches in the earlier rules.
 func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*documentNode{{}}

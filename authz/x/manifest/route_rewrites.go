@@ -165,9 +165,9 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.precedenceRank[:], other.precedenceRank[:]) < 0
 }
 
-// GuessPreRewriteRequests returns requests that the route may rewrite to q,
-// that is, requests that a client could send for q to reach the destination.
-// They are guesses, which the caller must verify.
+// GuessPreRewriteRequests inverts the route's rewrite. It returns requests that
+// a client might send so that the destination receives q. They are guesses,
+// which the caller must verify.
 func (r *RewriteRoute) GuessPreRewriteRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {

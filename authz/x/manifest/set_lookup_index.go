@@ -244,13 +244,14 @@ type AttachmentScope struct {
 }
 
 // PolicyIndexesInScope returns the indexes in s.Policies of the policies that
-// are attached to scope.
+// are attached to the given targetRef object or group of pods.
 func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
 	return s.index().policiesByScope[scope]
 }
 
-// AttachmentScopesFor returns the scopes that together contain all policies
-// that may apply to t.
+// AttachmentScopesFor returns the objects and groups of pods to which a policy
+// may be attached in order to apply to the proxy t. Pass them to
+// [Set.PolicyIndexesInScope] to find all such policies.
 func (s *Set) AttachmentScopesFor(t *istio.Target) []AttachmentScope {
 	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A SkipImpact classifies skipped input by how it can change a decision.
+// A SkipImpact classifies a manifest that could not be evaluated, such as a
+// Helm template, by how it could change authorization decisions.
 type SkipImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
@@ -57,8 +58,9 @@ type SkippedInput struct {
 	kustomizationDir string
 }
 
-// A skippedPolicyScope holds the fields of a skipped policy that are literal
-// values and not placeholders. An empty field is unknown.
+// A skippedPolicyScope holds the namespace, action and target Services of a
+// policy that was skipped because it contains template placeholders. A field is
+// empty if its value is not a literal and is therefore unknown.
 type skippedPolicyScope struct {
 	namespace, action string
 	services          []string
@@ -67,7 +69,8 @@ type skippedPolicyScope struct {
 // Location returns the location of the skipped input.
 func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
 
-// OnlyDenies reports whether the skipped input can only add denials.
+// OnlyDenies reports whether the manifest that could not be evaluated can only
+// cause more requests to be denied, and never more to be allowed.
 func (k *SkippedInput) OnlyDenies() bool {
 	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
@@ -81,9 +84,10 @@ func (k *SkippedInput) OnlyAddsPolicies() bool {
 		!slices.ContainsFunc(k.scopes, func(s skippedPolicyScope) bool { return s.action == "" })
 }
 
-// SkippedInputAffects reports whether the skipped input k can change a decision
-// for target. The optional waypoint is considered in addition to the waypoint
-// that the labels select.
+// SkippedInputAffects reports whether k, a manifest that could not be
+// evaluated, could change an authorization decision for the given target. The
+// optional argument waypoint names a waypoint to consider in addition to the
+// one that the target's labels select.
 func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
 		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
@@ -168,7 +172,8 @@ func hasPolicies(text []byte) bool {
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// recordSkipped adds k to the skipped input, with a digest computed from text.
+// recordSkippedInput adds k, a manifest that could not be evaluated, to
+// Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
 func (r *manifestReader) recordSkippedInput(k SkippedInput, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
@@ -236,9 +241,10 @@ func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
 	}
 }
 
-// finalizeSkippedInputs sorts the skipped input so that the most significant is
-// first. It also adds the values of variables to the digests, so that a changed
-// value counts as a change to the policies that use it.
+// finalizeSkippedInputs sorts the manifests that could not be evaluated by
+// their possible impact on decisions, highest first. It also adds the values of
+// their ${...} variables to their digests, so that a changed value is detected
+// as a change to the policies that use it.
 func (r *manifestReader) finalizeSkippedInputs() {
 	slices.SortStableFunc(r.resultSet.SkippedInputs, func(a, b SkippedInput) int {
 		return cmp.Compare(b.Impact, a.Impact)

@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// An objectDecoder strictly decodes the nodes of one object and collects all
-// errors.
+// An objectDecoder decodes the parsed YAML or JSON of one Kubernetes object
+// into Go values. It treats unknown fields as errors, and collects all errors
+// instead of stopping at the first.
 type objectDecoder struct {
 	root       *documentNode
 	errs       []*Error
@@ -35,9 +36,10 @@ type ignoredField struct{}
 // message, or "" on success.
 type nodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
-// decode decodes the node n, which is at the given field path, and stores the
-// result in the Go value that the argument into points to. It uses json tags.
-// Fields that the type does not have are errors.
+// decode decodes the parsed YAML or JSON value n into the Go value that dest
+// points to, matching fields by their json tags. The argument path is the field
+// path of n, for error messages. A field that the Go type does not have is an
+// error.
 func (p *objectDecoder) decode(path string, n *documentNode, dest any) {
 	p.decodeValue(path, n, reflect.ValueOf(dest).Elem())
 }
@@ -108,7 +110,8 @@ func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Val
 	}
 }
 
-// A structField is a member that a decoded object may have.
+// A structField describes a field of a Go struct type into which a YAML or JSON
+// object member can be decoded.
 type structField struct {
 	name  string
 	index []int // reflect index; nil if the field is ignored

@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A migrationState describes how far the migration has progressed.
+// A migrationState describes which steps of a namespace's migration from
+// sidecars to a waypoint have been completed.
 type migrationState struct {
 	appliedFileCount    int  // number of Plan.Files applied
 	servicesUseWaypoint bool // the Services use the waypoint
@@ -19,8 +20,9 @@ type migrationState struct {
 	oldResourcesDeleted bool // Plan.ReplacedResources has been deleted
 }
 
-// meshInState returns the mesh as it is in state s. It parses the generated
-// files, so the comparison covers exactly the manifests that the user applies.
+// meshInState returns the manifests of the mesh as they would be after the
+// migration steps that s marks as completed. It parses the plan's generated
+// files, so the result contains exactly the manifests that the user applies.
 func (p *Plan) meshInState(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
 	for _, f := range p.Files[:s.appliedFileCount] {

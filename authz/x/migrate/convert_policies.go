@@ -15,7 +15,8 @@ import (
 // maxTargetRefs is the limit that Istio's CRDs put on targetRefs.
 const maxTargetRefs = 16
 
-// convertResource adds to the plan the resources that replace s.
+// convertResource adds to the migration plan the waypoint and ztunnel resources
+// that replace s, a policy that sidecars currently enforce.
 func (p *planner) convertResource(s sidecarPolicyResource) {
 	var covered []*migratedService
 	for _, svc := range p.services {
@@ -36,9 +37,9 @@ func (p *planner) convertResource(s sidecarPolicyResource) {
 	}
 }
 
-// recordUnenforced records a limitation in the plan for each case in which the
-// resource s is not enforced in the same way after the migration. The argument
-// covered lists the Services whose waypoint will enforce s.
+// recordEnforcementGaps records a limitation in the plan for each case in which
+// the resource s is not enforced in the same way after the migration. The
+// argument covered lists the Services whose waypoint will enforce s.
 func (p *planner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migratedService) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
 		return svc.selectorCoverage(s.selector) != noPods
@@ -146,8 +147,9 @@ func (p *planner) addWaypointPolicies(s sidecarPolicyResource, covered []*migrat
 	}
 }
 
-// addZtunnelPolicy adds the L4 policy that protects the pods themselves. It
-// never allows a direct connection on which s could have denied a request.
+// addZtunnelPolicy adds to the migration plan an L4 policy that protects the
+// pods from direct connections once the sidecar policy s is gone. The new
+// policy never allows a connection on which s could have denied a request.
 func (p *planner) addZtunnelPolicy(s sidecarPolicyResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.

@@ -67,9 +67,9 @@ type Report struct {
 	Coverage witness.Coverage `json:"coverage"`
 }
 
-// A DecisionChange is a group of requests that all have the same decision and
-// deciding policy before, and the same different decision and deciding policy
-// after.
+// A DecisionChange describes a group of requests whose authorization decision
+// differs between the old and the new policies. All requests in the group have
+// the same old decision and deciding policy, and the same new ones.
 type DecisionChange struct {
 	Before Decision `json:"before"`
 	After  Decision `json:"after"`
@@ -84,7 +84,8 @@ type DecisionChange struct {
 	sampleRequests []query.Query // used to find the edits responsible
 }
 
-// A Decision is the outcome of a request on one side of the comparison.
+// A Decision is the outcome of a request under either the old or the new
+// policies.
 type Decision struct {
 	// Result is one of [Allowed], [Denied], [Delegated] and [Depends].
 	// Delegated means that the request passes if an extension provider allows
@@ -249,18 +250,20 @@ func queryComplexity(q *query.Query) int {
 	return n
 }
 
-// maxSamplesPerChange limits the number of requests of a change that are
-// evaluated again for each edit.
+// maxSamplesPerChange limits how many requests of a DecisionChange are
+// evaluated again to find out which policy edits cause it.
 const maxSamplesPerChange = 50
 
-// maxRequestsPerClient limits the number of requests that are repeated for each
-// client that takes a different path. The requests that exercise each rule are
-// generated first, so they are kept.
+// maxRequestsPerClient limits how many of the generated requests are evaluated
+// again for each client whose traffic passes through different proxies. The
+// requests that exercise each rule are generated first, so they are within the
+// limit.
 const maxRequestsPerClient = 5000
 
-// markEffectiveEdit sets e.HasEffect if, on either side, replacing the edited
-// policy with the other side's version alters the decision for a sample request
-// of some change.
+// markEffectiveEdit sets e.HasEffect if the policy edit e contributes to a
+// reported decision change. It applies only this edit to the old policies, and
+// reverts only this edit in the new ones. The edit has an effect if either step
+// alters the decision for one of the sampled requests.
 func (r *Report) markEffectiveEdit(e *PolicyEdit, was, is *sideEvaluator) error {
 	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withPolicyFrom(e, side[1].Set)

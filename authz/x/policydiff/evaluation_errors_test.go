@@ -9,10 +9,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// TestCompareReportsEvaluationError verifies that requests that neither side
-// can evaluate are an error and do not count as unchanged. The invalid policy
-// applies to a sidecar that the target's port bypasses, so only the requests to
-// another port meet it.
+// TestCompareReportsEvaluationError verifies that Compare returns an error if a
+// request cannot be evaluated against either the old or the new policies. It
+// must not report the request as unchanged. The invalid policy in the test
+// applies to a sidecar that the target's port bypasses, so only requests to
+// another port reach it.
 func TestCompareReportsEvaluationError(t *testing.T) {
 	const mesh = `apiVersion: v1
 kind: Namespace

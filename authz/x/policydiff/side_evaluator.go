@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A sideEvaluator evaluates requests against one side of a comparison.
+// A sideEvaluator evaluates requests against one of the two policy sets that
+// are being compared: the one before the change or the one after it.
 type sideEvaluator struct {
 	proxypath.Evaluator
 	options    proxypath.Options
@@ -59,11 +60,12 @@ func (j *sideEvaluator) proxiesOnPaths() []*proxypath.Proxy {
 	return out
 }
 
-// ComparisonKey returns a key that is equal for all targets whose comparison
-// has the same result. The second result is true if no decision can differ
-// between the two sides, because the same proxies enforce the same policies and
-// none of those policies has changed. The callback changed reports whether the
-// policy with the given namespace/name differs between the sides.
+// ComparisonKey lets a caller avoid redundant calls to [Compare]. It returns a
+// key that is equal for all destinations for which Compare gives the same
+// result. The second result is true if no decision can differ, because the same
+// proxies enforce the same policies before and after and none of those policies
+// has changed. The callback isPolicyChanged reports whether the policy with the
+// given namespace/name has changed.
 func ComparisonKey(
 	before, after ComparisonSide, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
@@ -83,12 +85,14 @@ func ComparisonKey(
 	return a + "\n" + b, same, nil
 }
 
-// decisionEquivalenceKey returns a string that is equal for targets and sides
-// that make the same decisions, provided that their policies are unchanged.
+// decisionEquivalenceKey returns a summary of the proxies and policies that
+// apply to the evaluator's destination. Two evaluators with equal keys make the
+// same decisions, provided that the contents of their policies are unchanged.
 func (j *sideEvaluator) decisionEquivalenceKey() string { return j.planKey(j.pathPlan) + j.routesKey() }
 
-// routesKey returns a string that is equal for sides whose routes rewrite
-// requests in the same way.
+// routesKey returns a summary of the routes that rewrite requests before they
+// reach the destination. Two evaluators have equal keys if their routes perform
+// the same rewrites.
 func (j *sideEvaluator) routesKey() string {
 	var all []string
 	for _, r := range j.Set.RewriteRoutesTo(j.pathPlan.Destination) {
@@ -154,9 +158,9 @@ func (j *sideEvaluator) requestGenerationTarget() istio.Target {
 	return t
 }
 
-// withPolicyFrom returns a copy of j in which the policy that the edit e names
-// is replaced by its version in the set other. If that set does not have the
-// policy, the copy omits it.
+// withPolicyFrom returns a copy of j in which one policy, identified by e, is
+// replaced with its version from the manifest set passed as the second
+// argument. If that set does not have the policy, the copy omits it.
 func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,

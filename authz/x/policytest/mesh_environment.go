@@ -46,7 +46,8 @@ func (a *Environment) Run(cases []Case) (*Result, error) {
 	return out, nil
 }
 
-// reasonInPolicyTerms rewrites r in the terms of the AuthorizationPolicy API.
+// reasonInPolicyTerms rewrites r, the reason why a clause did or did not match,
+// so that it uses AuthorizationPolicy terms instead of those of Envoy RBAC.
 func reasonInPolicyTerms(r authz.Reason) authz.Reason {
 	// istiod compiles a policy without rules to a rule that matches nothing.
 	if r.Attribute == "any" {

@@ -24,7 +24,8 @@ type Coverage struct {
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
-// A MissedAlternative is an alternative of a rule that no case hits.
+// A MissedAlternative is a combination of a policy rule's "from" and "to"
+// entries that no test case exercises.
 type MissedAlternative struct {
 	Policy           string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
@@ -35,8 +36,8 @@ type MissedAlternative struct {
 	Reason string `json:"why,omitempty"`
 }
 
-// Percent returns the percentage of alternatives that are hit, or 100 if there
-// are no alternatives.
+// Percent returns the percentage of the rules' "from" and "to" combinations
+// that the test cases exercise, or 100 if the policies have none.
 func (c Coverage) Percent() float64 {
 	if c.AlternativeCount == 0 {
 		return 100
@@ -44,7 +45,8 @@ func (c Coverage) Percent() float64 {
 	return 100 * float64(c.HitCount) / float64(c.AlternativeCount)
 }
 
-// A coverageTracker records which alternatives the cases hit.
+// A coverageTracker records which combinations of "from" and "to" entries in
+// the policy rules are exercised by the test cases.
 type coverageTracker struct {
 	alternatives   []dnf.RuleAlternative
 	alternativeHit []bool
@@ -68,8 +70,9 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	}
 }
 
-// A coverageProbe is an alternative compiled for one target, with pointers to
-// its coverage flags.
+// A coverageProbe detects the test requests that exercise one combination of a
+// rule's "from" and "to" entries. It holds the combination's matcher, compiled
+// for one proxy, and pointers to its flags in the coverageTracker.
 type coverageProbe struct {
 	matcher       dnf.Matcher
 	actionOrder   int // see actionOrder
@@ -82,8 +85,10 @@ func actionOrder(action string) int {
 	return map[string]int{"CUSTOM": 0, "AUDIT": 1, "DENY": 2, "ALLOW": 3}[action]
 }
 
-// recordHit marks the alternative as hit if the request r, whose result was v,
-// matches it and reaches its action.
+// recordHit marks the probe's part of a rule as covered if the test request r
+// matches it. The verdict v for the request must show that evaluation reached
+// the rule's action. For example, a request that a DENY policy denies covers no
+// ALLOW rule.
 func (a *coverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
 	if *a.hit || !a.matcher.Match(r) {
 		return
@@ -101,8 +106,9 @@ func decidingAction(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// probesFor returns a probe for each alternative of the policies that have the
-// given indexes and apply to t.
+// probesFor returns the coverage probes for the policies that have the given
+// indexes and apply to the proxy t. There is one probe for each combination of
+// a rule's "from" and "to" entries.
 func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coverageProbe, error) {
 	var out []coverageProbe
 	for _, i := range indexes {

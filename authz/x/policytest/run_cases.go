@@ -112,8 +112,9 @@ func (r *runner) runCase(c Case) (CaseOutcome, error) {
 	return o, nil
 }
 
-// recordCoverage marks the alternatives that the request hits at each proxy
-// that it reaches.
+// recordCoverage marks the parts of policy rules that a test request exercises,
+// at each proxy that the request reaches. The argument a is the result of
+// evaluating the request.
 func (r *runner) recordCoverage(a *proxypath.Result) error {
 	for _, proxyResult := range a.ProxyResults {
 		for i := range proxyResult {

@@ -11,9 +11,10 @@ import (
 // given index, such as policies/cart.yaml:12.
 type FieldLocationFunc func(policy int, field string) string
 
-// WriteText writes each failure as a diff, followed by the alternatives that no
-// case hits and a summary. The last line is "<n> passed, <n> failed". The
-// function place may be nil.
+// WriteText writes each failed test case as a diff, followed by the parts of
+// policy rules that no case exercises and a summary. The last line is "<n>
+// passed, <n> failed". The function locateField supplies the file positions of
+// policy fields, and may be nil.
 func (r *Result) WriteText(w io.Writer, locateField FieldLocationFunc) error {
 	var b strings.Builder
 	for _, o := range r.Outcomes {

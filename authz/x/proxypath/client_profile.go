@@ -30,8 +30,9 @@ type clientProfile struct {
 	excludedPorts string
 }
 
-// pathKey returns a key that differs for clients whose requests take different
-// paths. It is "" for a client about which nothing is known.
+// pathKey returns a cache key that differs for clients whose requests pass
+// through different proxies. It is "" for a client about which nothing is
+// known.
 func (c clientProfile) pathKey() string {
 	if c == (clientProfile{}) {
 		return ""
@@ -98,9 +99,10 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	return clientProfile{}
 }
 
-// ClientsWithDistinctPaths returns identities from the input whose requests may
-// take a different path than those of an unknown client. The result includes
-// the gateways, one client with a sidecar, and one client outside the mesh.
+// ClientsWithDistinctPaths returns client identities from the manifests whose
+// requests may pass through different proxies than those of an unknown client.
+// The result includes the gateways, one client with a sidecar, and one client
+// outside the mesh.
 func ClientsWithDistinctPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}

@@ -17,8 +17,9 @@ type podCandidate struct {
 	existenceCondition string // "" if the pods are known to exist
 }
 
-// findWorkloadPaths adds the paths to pods that are called by IP address or
-// that have no Service in the input.
+// findWorkloadPaths adds the possible sequences of proxies for a request to a
+// workload. It is used for pods that are called by IP address or that have no
+// Service in the manifests.
 func (f *pathFinder) findWorkloadPaths() {
 	o := f.plan.Destination
 	var cases []podCandidate
@@ -95,9 +96,10 @@ func formatLabels(labels map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-// servicePods returns the candidate pods of the destination Service. If the
-// input has no matching workload, only the labels of the Service's selector are
-// known, so it adds variants with the other labels that policies select.
+// servicePods returns the pods that may be behind the destination Service. If
+// the manifests contain no matching workload, only the labels in the Service's
+// selector are known. The result then also includes hypothetical pods with the
+// additional labels that policies select.
 func (f *pathFinder) servicePods() []podCandidate {
 	o := f.plan.Destination
 	svc := f.set.Service(o)
@@ -144,10 +146,10 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 	})
 }
 
-// withLabelVariants returns the candidate base, followed by a variant for each
-// policy selector that the pods could also match if they had more labels. The
-// function canHaveLabels reports whether the pods can have the labels of a
-// selector.
+// withLabelVariants returns the pods described by base, followed by
+// hypothetical versions of them with additional labels. There is one version
+// for each policy selector that the pods could then match. The function
+// canHaveLabels reports whether the pods can have the labels of a selector.
 func (f *pathFinder) withLabelVariants(
 	base podCandidate, canHaveLabels func(labels map[string]string) bool,
 ) []podCandidate {
@@ -194,9 +196,9 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// addPodPaths adds one path to the plan for each of the candidate pods. Each
-// path starts with the proxies in the argument before. Pods that are subject to
-// the same policies share one path.
+// addPodPaths adds one sequence of proxies to the result for each of the
+// possible destination pods. Each sequence starts with precedingProxies. Pods
+// that are subject to the same policies share one sequence.
 func (f *pathFinder) addPodPaths(precedingProxies []Proxy, cases []podCandidate) {
 	type group struct {
 		path Path

@@ -86,10 +86,11 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 	return out
 }
 
-// checkTargetName returns an error if o is not in the input and is probably
-// misspelled, because evaluating it would give a misleading result. This is
-// assumed if a similar name exists, if the input has nothing in o's namespace,
-// or if it has other objects of the same kind there.
+// checkTargetName returns an error if the destination o is not in the manifests
+// and is probably misspelled, because evaluating it would give a misleading
+// result. A misspelling is assumed if a similar name exists, if the manifests
+// have nothing in o's namespace, or if they have other objects of the same kind
+// there.
 func (f *pathFinder) checkTargetName(o istio.Object) error {
 	all := f.set.Targets()
 	if slices.Contains(all, o) || o.Name == placeholderName {
@@ -144,9 +145,10 @@ type selectedTarget struct {
 	enforcementKey string
 }
 
-// uniqueSelectorTarget returns the destination of the policies without
-// targetRefs. It returns an error if there is none, or if there are several
-// that are enforced differently.
+// uniqueSelectorTarget chooses a default destination for manifests whose
+// policies select pods instead of using targetRefs. It returns the destination
+// to which those policies apply. It returns an error if there is none, or if
+// there are several that are enforced differently.
 func (f *pathFinder) uniqueSelectorTarget() (istio.Object, error) {
 	all := f.selectorTargets(false)
 	switch {

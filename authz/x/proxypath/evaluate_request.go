@@ -61,7 +61,8 @@ type ProxyRules struct {
 	JWTRules []jwtsim.Rule
 }
 
-// A Result holds the outcome of a request on each of its possible paths.
+// A Result holds the authorization outcome of a request for each sequence of
+// proxies that the request may pass through.
 type Result struct {
 	*Plan
 	// ProxyResults holds the result of each proxy on each of the plan's paths,
@@ -150,7 +151,9 @@ func (j *Evaluator) evaluateAt(p *Proxy, q *query.Query) (ProxyResult, error) {
 	return out, nil
 }
 
-// Plan is like [Find] but caches its results for later calls.
+// Plan returns the sequences of proxies that a request may pass through between
+// the client and the destination that o describes. It is like [Find], but
+// caches its results for later calls.
 func (j *Evaluator) Plan(o Options) (*Plan, error) {
 	client := o.Client
 	o.Client = ""
@@ -271,10 +274,11 @@ func (s *ProxyResult) Decision() Decision {
 	return Allow
 }
 
-// Decision returns the decision that all paths agree on, or [DependsOnPath] if
-// they differ. It also returns the deciding proxy of the first path that has
-// any policy. The proxy is nil if no proxy enforces anything or if the decision
-// is Depends.
+// Decision returns the overall decision for the request. If the decision
+// differs between the possible sequences of proxies, it returns
+// [DependsOnPath]. The second result is the deciding proxy of the first
+// sequence that has any policy. It is nil if no proxy enforces anything or if
+// the decision is DependsOnPath.
 func (a *Result) Decision() (Decision, *ProxyResult) {
 	out, by := Decision(""), (*ProxyResult)(nil)
 	for _, results := range a.ProxyResults {

@@ -91,8 +91,8 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// addPath adds w to the plan, after setting the extension providers of its
-// proxies.
+// addPath adds w, one sequence of proxies that the request may pass through, to
+// the result. It first sets the extension providers of those proxies.
 func (f *pathFinder) addPath(w Path) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
@@ -129,9 +129,9 @@ func (f *pathFinder) findGatewayPaths() {
 	f.addPath(Path{Proxies: []Proxy{p}})
 }
 
-// gatewayTarget returns the target for compiling the rules of the Gateway o. If
-// selects is true, o is an ingress or egress gateway, to whose pods policies
-// with a selector also apply.
+// gatewayTarget returns the description of the Gateway o for which its policies
+// are compiled. Set selectorsApply for an ingress or egress gateway, because
+// policies with a selector also apply to its pods.
 func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest.Target {
 	t := f.newTarget(o)
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
@@ -262,9 +262,10 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	return ""
 }
 
-// rewritingRoutes returns the routes that rewrite a request before the next
-// proxy sees it, with one list per preceding proxy. That proxy is the client's
-// sidecar or gateway or, if behindWaypoint is true, the waypoint.
+// rewritingRoutes returns the VirtualService and HTTPRoute rules that may
+// rewrite a request before the next proxy sees it. The result has one list for
+// each proxy that applies such rules. That proxy is the client's sidecar or
+// gateway or, if behindWaypoint is true, the waypoint.
 func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteRoute {
 	var ofGateway, ofMesh []*manifest.RewriteRoute
 	for _, r := range f.set.RewriteRoutesTo(f.plan.Destination) {

@@ -57,7 +57,8 @@ type Options struct {
 	SkipNameCheck bool
 }
 
-// A Plan lists the paths that a request can take to its destination.
+// A Plan lists the sequences of proxies that a request may pass through to
+// reach its destination.
 type Plan struct {
 	// Destination is the object that the client calls: a Service, ServiceEntry,
 	// Gateway or Workload.
@@ -114,7 +115,9 @@ type Proxy struct {
 	RewriteRoutes [][]*manifest.RewriteRoute
 }
 
-// ObservedQuery returns the client's request q as p sees it.
+// ObservedQuery returns the client's request q as the proxy p sees it. Earlier
+// hops may have changed it, for example by rewriting the path or because a
+// waypoint has become the client.
 func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A podTransport describes how a connection arrives at the proxy of a pod.
+// A podTransport describes how a connection arrives at a pod: with mutual TLS
+// or in plaintext, and through the pod's sidecar or bypassing it.
 type podTransport struct {
 	// condition describes when this transport is used. It is empty if this is
 	// the only possible transport.
@@ -34,8 +35,9 @@ func IsPortCondition(condition string) bool {
 	return strings.Contains(condition, conditionPortBypassed) || strings.Contains(condition, conditionMTLSMode)
 }
 
-// possibleTransports returns the possible transports of a connection to a pod's
-// proxy. They depend on PeerAuthentications and on the ports that sidecars
+// possibleTransports returns the ways in which a connection may arrive at the
+// sidecar or ztunnel p: with mutual TLS, in plaintext, or bypassing the
+// sidecar. They depend on PeerAuthentications and on the ports that sidecars
 // intercept.
 func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 	w := p.Target.Workload

@@ -11,12 +11,15 @@ import (
 // the input.
 const placeholderName = "*"
 
-// GuaranteedTargets returns the targets to which a policy or
-// RequestAuthentication with the given namespace and spec applies, regardless
-// of the rest of the mesh. They are the objects in its targetRefs, each with
-// the waypoint that the input assigns to it, or a pod that has exactly the
-// labels of its selector. Another policy that applies to all of these targets
-// applies wherever this one does.
+// GuaranteedTargets returns destinations to which a policy certainly applies,
+// regardless of the rest of the mesh. The policy, which may be a
+// RequestAuthentication, is given by its namespace and spec.
+//
+// For a policy with targetRefs, the destinations are the referenced objects,
+// each with the waypoint that the manifests assign to it. Otherwise the
+// destination is a pod with exactly the labels of the selector. If another
+// policy applies to all of these destinations, it applies wherever this policy
+// does.
 func GuaranteedTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	f := &pathFinder{set: set, plan: &Plan{}}
 	refs := manifest.TargetRefsIn(namespace, spec)

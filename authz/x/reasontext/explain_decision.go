@@ -51,8 +51,9 @@ func Explain(w authz.Why) string {
 		explainedRuleName(p), describeMismatch(p.Reasons))
 }
 
-// neverMatches reports whether the only reason is a negated "any" clause, which
-// no request can satisfy.
+// neverMatches reports whether the reasons for a rule's mismatch show that the
+// rule can never match. That is the case if the only reason is a negated "any"
+// clause.
 func neverMatches(reasons []authz.Reason) bool {
 	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }

@@ -71,9 +71,11 @@ var (
 
 const spiffePrefix = "spiffe://"
 
-// FormatExpected rewrites text, the expected value of the attribute name, in
-// AuthorizationPolicy notation. The text is one pattern, or several joined by
-// "or", "and" and "not".
+// FormatExpected converts the value that a rule expects for a request attribute
+// from matcher notation to AuthorizationPolicy notation. For example, prefix
+// "/api" becomes "/api*". The arguments are the attribute's name and the
+// expected value, which is one pattern or several joined by "or", "and" and
+// "not".
 func FormatExpected(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
@@ -171,8 +173,9 @@ func formatIdentityPattern(kind, value string) string {
 	return formatPattern(kind, value)
 }
 
-// FormatActual formats text, the request's value for the attribute name. As in
-// policies, identities are shown without the spiffe:// prefix.
+// FormatActual formats a request's actual value of the named attribute for an
+// explanation. As in policies, identities are shown without the spiffe://
+// prefix.
 func FormatActual(name, text string) string {
 	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {
 		switch {

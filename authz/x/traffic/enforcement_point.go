@@ -17,9 +17,9 @@ func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 	return s.Mesh.Service(o)
 }
 
-// enforcementPoint returns where a rule for the request e to the Service o must
-// be enforced, and the port that the enforcing proxy sees. The port is zero if
-// it is unknown.
+// enforcementPoint decides whether a generated rule for the logged request e
+// must be enforced at the waypoint of the Service o or at its pods. It also
+// returns the port that the enforcing proxy sees, or zero if that is unknown.
 func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyDestination, uint16) {
 	svc := s.service(o)
 	// Sidecars and gateways bypass waypoints.
@@ -83,7 +83,9 @@ func formatPorts(ports []uint16) (names []string) {
 	return names
 }
 
-// policiesFor returns the policies for a Service's waypoint and for its pods.
+// policiesFor generates the AuthorizationPolicies that allow the observed
+// traffic to the Service o, at its waypoint and at its pods. The map holds the
+// request counts for all destinations.
 func (s *PolicyGenerator) policiesFor(
 	o istio.Object, all map[policyDestination]map[observedRequestKey]int,
 ) (out []GeneratedPolicy) {

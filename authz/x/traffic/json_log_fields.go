@@ -67,8 +67,9 @@ type rankedField struct {
 	rank  int
 }
 
-// A jsonFieldMapper maps the keys of JSON log entries to log fields, and
-// records which keys it has used.
+// A jsonFieldMapper determines which keys of a JSON access log hold which
+// request attributes, such as the method or the path. It also records the keys
+// that it has used, so that they can be shown to the user.
 type jsonFieldMapper struct {
 	fieldsByName        map[string]rankedField // by normalized key
 	fieldNamesByUsedKey map[string]string      // key in the log to field name, for display

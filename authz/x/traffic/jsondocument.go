@@ -7,10 +7,11 @@ import (
 	"io"
 )
 
-// isJSONDocument reports whether a log file is JSON that does not have one
-// value per line. The argument start holds the first bytes of the file. Such a
-// file is either indented, as jq and editors write it, so that the first line
-// ends in an opening bracket, or one very long line, as log services return it.
+// isJSONDocument reports whether a log file is a JSON document, as opposed to
+// JSON Lines with one value per line. It inspects only the first bytes of the
+// file, which are passed as the argument. A document is recognized by a first
+// line that ends in an opening bracket, as jq and editors write it, or by being
+// one very long line, as log services return it.
 func isJSONDocument(start []byte) bool {
 	start = bytes.TrimLeft(start, " \t\r\n")
 	if len(start) == 0 || start[0] != '[' && start[0] != '{' {

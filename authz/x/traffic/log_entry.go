@@ -226,8 +226,9 @@ func (e *LogEntry) parseClusterName(name string) {
 	}
 }
 
-// finalize derives the attributes that depend on several fields, and reports
-// whether e is a valid entry.
+// deriveAndValidate completes the log entry e after all fields of its line have
+// been parsed. It sets the request attributes that depend on several fields,
+// and reports whether e is a valid entry.
 func (e *LogEntry) deriveAndValidate() (ok bool) {
 	if e.malformed {
 		return false

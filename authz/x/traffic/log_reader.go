@@ -15,7 +15,8 @@ import (
 	"unicode/utf8"
 )
 
-// LogReaderOptions configures a [Reader].
+// LogReaderOptions specifies the format of the access logs that a [LogReader]
+// parses.
 type LogReaderOptions struct {
 	// Format is the format of text logs, in Envoy's notation. If it is empty,
 	// the default formats of Istio and Envoy are recognized.
@@ -46,7 +47,8 @@ type UnparsedLine struct {
 	Text string // the start of the line
 }
 
-// ReadStats summarizes the input that a [Reader] has read.
+// ReadStats counts the lines and entries that a [LogReader] has read from
+// access logs, including the lines that it could not parse.
 type ReadStats struct {
 	LineCount, EntryCount int
 	// ProxyLogLines counts empty lines and lines from the proxy's own

@@ -174,8 +174,8 @@ func stringElements(v any) []string {
 	return out
 }
 
-// countUnparsedElement updates the statistics for v, an element of a list of
-// log entries that is not itself an entry.
+// countUnparsedElement records in r.Stats that v, an element of a JSON list of
+// access log entries, could not be parsed as an entry.
 func (r *LogReader) countUnparsedElement(v any) {
 	object, _ := v.(map[string]any)
 	if lines, ok := object["values"].([]any); ok { // a Loki stream

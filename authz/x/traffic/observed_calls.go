@@ -43,8 +43,8 @@ const (
 	ReporterDestination = "destination" // ztunnel or a sidecar
 )
 
-// A CallEdge is a client together with a destination that it called, as
-// reported by Istio's metrics.
+// A CallEdge is a pair of a client and a destination that the client called,
+// according to Istio's Prometheus metrics.
 type CallEdge struct {
 	Reporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
@@ -63,7 +63,8 @@ type CallEdge struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-// An ObservedCall summarizes the traffic of one [CallEdge].
+// An ObservedCall summarizes the traffic from one client to one destination,
+// according to Istio's Prometheus metrics.
 type ObservedCall struct {
 	CallEdge
 	// Denied is true if every request or connection was denied.
@@ -97,8 +98,9 @@ type callsLineHeader struct {
 	Kind   string `json:"kind"`
 }
 
-// WriteCalls writes a window and its calls as JSON Lines. Each line names the
-// format, so files can be concatenated and filtered.
+// WriteCalls writes the output of "waypoint authz observe" as JSON Lines: the
+// observed time period and the calls between clients and destinations in it.
+// Each line names the format, so files can be concatenated and filtered.
 func WriteCalls(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {

@@ -44,7 +44,8 @@ type policyDestination struct {
 	enforcedAtPods bool
 }
 
-// An observedRequestKey identifies one kind of observed request.
+// An observedRequestKey groups logged requests that have the same destination,
+// client, method and path, so that they can be counted together.
 type observedRequestKey struct {
 	service policyDestination
 	client  string // "" if the log has no identity
@@ -52,8 +53,10 @@ type observedRequestKey struct {
 	path    string // or the port of a connection; "" if neither is known
 }
 
-// maxRequestKeys limits the number of distinct requests that are tracked. When
-// it is reached, paths are collapsed with a lower sibling threshold.
+// maxRequestKeys limits the number of distinct combinations of destination,
+// client, method and path that a PolicyGenerator counts. At the limit, the
+// generator replaces path segments with wildcards more aggressively; see
+// siblingThresholdAtCapacity.
 const maxRequestKeys = 200_000
 
 // The reasons for generating no rule for an entry.
@@ -70,7 +73,9 @@ const (
 	skipTooManyPaths        = "too many distinct paths"
 )
 
-// Add records the log entry e.
+// Add counts the logged request e as observed traffic that the generated
+// policies should allow. If no rule can be generated for e, Add counts it in
+// s.SkippedByReason instead.
 func (s *PolicyGenerator) Add(e *LogEntry) {
 	s.IdentifiedByAddress = e.ResolveIdentity(s.Mesh) || s.IdentifiedByAddress
 	service, ok := e.Destination(s.Mesh)
@@ -314,9 +319,9 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	return out
 }
 
-// maxRareRequestsPerClient is the maximum number of distinct rare requests that
-// are allowed for one client. A batch job has a few, and a scanner has
-// hundreds.
+// maxRareRequestsPerClient is the maximum number of distinct, rarely seen
+// requests that a generated policy allows for one client. A batch job has a few
+// such requests, whereas a vulnerability scanner has hundreds.
 const maxRareRequestsPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequestKey]int) GeneratedPolicy {
@@ -426,10 +431,11 @@ func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string 
 	return out
 }
 
-// buildOperations converts counts, the requests of one client, to operations
-// that group paths by the methods used. A wildcard path excludes the literal
-// paths that it also matches but that the client did not request with those
-// methods.
+// buildOperations converts the observed requests of one client to the "to"
+// operations of a policy rule. Paths that were requested with the same methods
+// share one operation. A wildcard path excludes any literal path that it
+// matches but that the client did not request with those methods. The second
+// argument lists the literal paths for each wildcard path.
 func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []Operation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []Operation

@@ -54,20 +54,24 @@ type Replayer struct {
 	evaluators map[AttributeSet]*strictAndPermissiveEvaluators
 }
 
-// A strictAndPermissiveEvaluators evaluates entries that have the same set of
-// known attributes, under both the strict and the permissive assumption.
+// A strictAndPermissiveEvaluators is a pair of policy evaluators for access log
+// entries that lack some request attributes. The strict evaluator assumes that
+// conditions on the missing attributes work against the request. The permissive
+// evaluator assumes that they work in its favor.
 type strictAndPermissiveEvaluators struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
 	missingFields func(*proxypath.Proxy) AttributeSet
 }
 
-// maxCachedProxies limits the number of proxies for which results are cached
-// between entries. Logs may name more Services and clients than fit in memory.
+// maxCachedProxies limits the number of proxies for which a Replayer caches
+// results from one log entry to the next. Logs may name more Services and
+// clients than fit in memory.
 const maxCachedProxies = 10_000
 
-// IsForTarget reports whether e may be a request to the chosen target. It
-// returns false if the log shows that another Service was called.
+// IsForTarget reports whether the log entry e may be a request to the
+// destination selected by p.TargetOptions. It returns false if the log shows
+// that another Service was called.
 func (p *Replayer) IsForTarget(e *LogEntry) bool {
 	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
@@ -177,8 +181,10 @@ func (p *Replayer) addNote(text string) {
 	}
 }
 
-// evaluatorsFor returns the strict and permissive evaluators for log entries
-// that contain the attributes in loggedFields.
+// evaluatorsFor returns the two policy evaluators for log entries that contain
+// only the request attributes in loggedFields. One assumes that the missing
+// attributes work against the request, and the other assumes that they work in
+// its favor.
 func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissiveEvaluators {
 	if j := p.evaluators[loggedFields]; j != nil {
 		return j
@@ -237,8 +243,10 @@ func knownFieldsAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) Attribute
 	return loggedFields
 }
 
-// combineResults combines the strict and permissive results of the proxies on
-// one path into a single result.
+// combineResults merges two evaluations of a logged request, each with one
+// result per proxy that the request passes through. strictResult assumes that
+// unlogged attributes work against the request, and permissiveResult assumes
+// that they work in its favor. The decision is Unknown if they disagree.
 func (j *strictAndPermissiveEvaluators) combineResults(
 	strictResult, permissiveResult []proxypath.ProxyResult,
 ) ReplayResult {

@@ -192,10 +192,11 @@ func (f *TextLogFormat) setField(e *LogEntry, i int, value string) {
 	e.setField(field, value)
 }
 
-// parseBySeparators parses line into e by splitting it at the format's
-// literals. It works from the start up to the free-text field, and from the end
-// back to that field. A client-controlled header that contains quotes therefore
-// cannot forge the fields after it.
+// parseBySeparators parses an access log line into e by splitting it at the
+// literal text between the fields of the format. One field may hold a
+// client-controlled header, so the line is parsed from both ends toward that
+// field. A header value that contains quotes therefore cannot forge the fields
+// after it.
 func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 	rest, ok := strings.CutPrefix(line, f.literals[0])
 	if !ok {

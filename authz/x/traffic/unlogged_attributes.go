@@ -94,8 +94,9 @@ func (a *unknownAttributeResolver) shouldDropCondition(f AttributeSet) bool {
 	return !a.assumeAgainstRequest || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
-// simplifyRule removes the conditions on unknown attributes from r. It returns
-// false if the rule cannot match under the assumption.
+// simplifyRule removes from the policy rule r the conditions on request
+// attributes that the log does not contain. It returns false if such conditions
+// are assumed not to match and the rule therefore cannot match.
 func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
@@ -134,9 +135,9 @@ func (a *unknownAttributeResolver) simplifyRule(r *securityv1beta1.Rule) bool {
 	return !dropped || a.assumeUnknownMatches
 }
 
-// clearUnknownLists clears the value lists of unknown attributes. It returns
-// false if the from or to entry that contains them cannot match under the
-// assumption.
+// clearUnknownLists empties the fields of a rule's "from" or "to" entry that
+// test request attributes missing from the log. It returns false if such fields
+// are assumed not to match and the entry therefore cannot match.
 func (a *unknownAttributeResolver) clearUnknownLists(all []attributeValueList) bool {
 	ok := true
 	for _, l := range all {

@@ -16,9 +16,10 @@ const (
 	unrelatedValue          = "other"
 )
 
-// candidateValues returns the values to try for dimension d, derived from the
-// constants in the given constraints, with the simplest first. Constraints on
-// other dimensions are ignored.
+// candidateValues returns the values that test requests should try for the
+// request attribute d, with the simplest first. They are derived from the
+// values in the given policy constraints. Constraints on other attributes are
+// ignored.
 func candidateValues(
 	d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
 ) []candidateValue {

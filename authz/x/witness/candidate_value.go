@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A candidateValue is a value to try for one request attribute. Most attributes
-// use the text field. Tokens, claims and metadata can use the other fields.
+// A candidateValue is a value that the test request generator tries for one
+// request attribute, such as a path. Most attributes use the text field.
+// Tokens, claims and metadata can use the other fields.
 type candidateValue struct {
 	text            string
 	absent          bool
@@ -45,8 +46,8 @@ func dedupeCandidates(list []candidateValue) []candidateValue {
 	return out
 }
 
-// setQueryAttribute sets dimension d of q to v. It copies the maps and slices
-// that it changes, so that queries never share mutable state.
+// setQueryAttribute sets the request attribute d of q to v. It copies the maps
+// and slices that it changes, so that queries never share mutable state.
 func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue) {
 	switch d.Kind {
 	case dnf.Source:

@@ -7,24 +7,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowCombinations limits the number of ALLOW alternatives with which an
-// alternative of another action is combined before its boundary values are
-// tried. The combination is needed because a DENY rule only has a visible
-// effect on requests that are otherwise allowed. All pairs are combined later,
-// without boundary values.
+// maxAllowCombinations limits how many ALLOW rules the request generator
+// combines with each rule of another action before it tries near-miss values.
+// The combination is needed because a DENY rule has a visible effect only on
+// requests that are otherwise allowed. All pairs are combined later, without
+// near-miss values. The limit counts each "from" and "to" combination of a rule
+// separately.
 const maxAllowCombinations = 8
 
-// maxMatchChecks limits the number of times that a request is matched against
-// an alternative, so that a search over thousands of alternatives finishes
-// within seconds.
+// maxMatchChecks limits how often the request generator evaluates a candidate
+// request against a rule, so that it finishes within seconds even for thousands
+// of rules.
 const maxMatchChecks = 1_500_000
 
-// matchChecksPerPair is the cost of combining two alternatives, measured in
-// match checks.
+// matchChecksPerPair is the amount that is charged against maxMatchChecks for
+// building one request that matches two rule alternatives.
 const matchChecksPerPair = 10
 
-// generateQueries adds the witness requests to the search's result, starting
-// with the most important ones.
+// generateQueries generates the test requests that exercise the policies and
+// adds them to s.result, starting with the most important ones.
 func (s *querySearch) generateQueries() {
 	s.addQuery(s.defaultQuery)
 	baseQueries := make([][]query.Query, len(s.alternatives))
@@ -107,12 +108,13 @@ func (s *querySearch) valuesAcceptedByAll(
 	return out
 }
 
-// baseQueriesFor returns queries that match p and from which variations are
-// derived. The last one is always base.
+// baseQueriesFor returns requests that match the rule alternative p. The
+// generator later varies them, one attribute at a time. The last result is
+// always the argument base.
 //
-// If p is an ALLOW alternative, the result also has a query that no other
+// If p belongs to an ALLOW policy, the result also has a request that no other
 // alternative matches and one that no alternative of another action matches, if
-// these can be found. For other actions, it has queries that an ALLOW
+// these can be found. For other actions, it has requests that an ALLOW
 // alternative matches as well.
 func (s *querySearch) baseQueriesFor(p *compiledAlternative, base query.Query) []query.Query {
 	var out []query.Query
@@ -145,10 +147,10 @@ func (p *compiledAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// avoidMatches modifies the query q so that it matches no rule alternative for
-// which shouldAvoid returns true, but still matches the alternatives listed in
-// the argument keep. Each change can make another alternative match, so
-// avoidMatches returns false if it has not succeeded after a few rounds.
+// avoidMatches modifies the request q so that it matches no rule alternative
+// for which shouldAvoid returns true, but still matches those in mustMatch.
+// Each change can make another alternative match, so avoidMatches returns false
+// if it has not succeeded after a few rounds.
 func (s *querySearch) avoidMatches(
 	q query.Query, mustMatch []*compiledAlternative, shouldAvoid func(*compiledAlternative) bool,
 ) (query.Query, bool) {
@@ -171,8 +173,9 @@ func (s *querySearch) avoidMatches(
 	return q, false
 }
 
-// countMatchCheck counts one match check. It returns false if the limit
-// maxMatchChecks has been reached.
+// countMatchCheck records that the generator is evaluating one more request
+// against a rule. It returns false if the limit maxMatchChecks has been
+// reached.
 func (s *querySearch) countMatchCheck() bool {
 	if s.matchCheckCount >= maxMatchChecks {
 		s.result.Coverage.Truncated = true
@@ -182,9 +185,9 @@ func (s *querySearch) countMatchCheck() bool {
 	return true
 }
 
-// mutateToAvoidMatch changes one dimension of q so that q no longer matches o
-// but still matches the alternatives in keep. It does nothing if no single
-// change achieves that.
+// mutateToAvoidMatch changes one attribute of the request q so that q no longer
+// matches the rule alternative o, but still matches those in mustMatch. It does
+// nothing if no single change achieves that.
 func (s *querySearch) mutateToAvoidMatch(q *query.Query, o *compiledAlternative, mustMatch []*compiledAlternative) {
 	for _, x := range o.attributeMatchers {
 		values := s.valuesAcceptedByAll(x.attribute, mustMatch)
@@ -221,8 +224,9 @@ func isAlternativeIn(p *compiledAlternative, list []*compiledAlternative) bool {
 	return false
 }
 
-// addClauseFailureQueries adds, for each values or notValues list of the rule
-// alternative p, variations of baseQueries that fail only that list.
+// addClauseFailureQueries generates requests that narrowly miss the rule
+// alternative p. For each list of values in p, such as paths or notPaths, it
+// adds copies of baseQueries that violate only that list.
 func (s *querySearch) addClauseFailureQueries(p *compiledAlternative, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
@@ -264,8 +268,9 @@ func (s *querySearch) addQueryVariations(queries []query.Query, d dnf.RequestAtt
 	}
 }
 
-// addAlternativePairQueries adds a query for every pair of alternatives that
-// one request can match.
+// addAlternativePairQueries generates test requests for overlapping rules. For
+// every two rule alternatives that the same request can match, it adds such a
+// request.
 func (s *querySearch) addAlternativePairQueries() {
 	for i, p := range s.alternatives {
 		for _, o := range s.alternatives[:i] {
@@ -287,8 +292,10 @@ func (s *querySearch) addAlternativePairQueries() {
 	}
 }
 
-// addCrossRuleQueries adds variations of the first base query of each rule
-// alternative, using the values that appear in any alternative.
+// addCrossRuleQueries generates test requests that mix values from different
+// rules. It starts from the first request in baseQueries for each rule
+// alternative, and substitutes the attribute values that appear in any
+// alternative.
 func (s *querySearch) addCrossRuleQueries(baseQueries [][]query.Query) {
 	for _, d := range s.constrainedAttributes {
 		if len(s.result.Queries) >= s.options.Limit {

@@ -140,9 +140,9 @@ func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	}
 }
 
-// TestWitnessesDetectPolicyChanges verifies that each policy change alters the
-// decision for some witness, even if other ALLOW and DENY policies apply as
-// well.
+// TestWitnessesDetectPolicyChanges verifies that each change to a policy alters
+// the decision for at least one generated test request, even if other ALLOW and
+// DENY policies apply as well.
 func TestWitnessesDetectPolicyChanges(t *testing.T) {
 	around := []string{
 		`{action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}, {from: [{source: {namespaces: [evil]}}], to: [{operation: {methods: [POST]}}]}]}`,

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A querySearch holds the state of one call to [Generate].
+// A querySearch holds the state of one call to [Generate], which searches for
+// test requests that exercise a set of policies.
 type querySearch struct {
 	options      Options
 	alternatives []*compiledAlternative
@@ -28,9 +29,10 @@ type querySearch struct {
 	matchCheckCount     int // see maxMatchChecks
 }
 
-// maxAttemptsPerQuery, multiplied by Options.Limit, limits the number of
-// queries that are considered. Combinations of many alternatives produce the
-// same queries repeatedly.
+// maxAttemptsPerQuery limits the work that is spent on duplicate test requests.
+// The generator considers at most maxAttemptsPerQuery times Options.Limit
+// requests, because combinations of many rules produce the same requests
+// repeatedly.
 const maxAttemptsPerQuery = 3
 
 // A compiledAlternative is one alternative of a policy rule in disjunctive
@@ -88,10 +90,10 @@ func newQuerySearch(alternatives []dnf.RuleAlternative, o Options) (*querySearch
 	return s, nil
 }
 
-// applicableConstraints returns the constraints of a that apply to the target.
-// On a TCP port, an ALLOW rule with HTTP attributes is dropped, in which case
-// the function returns false. Rules with other actions only lose those
-// attributes.
+// applicableConstraints returns the conditions of the rule alternative a that
+// the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
+// attributes is dropped, in which case the function returns false. Rules with
+// other actions only lose those attributes.
 func (s *querySearch) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
 	if !s.options.Target.TCP {
 		return a.Constraints, true
@@ -196,8 +198,9 @@ func (s *querySearch) compileAlternative(p *compiledAlternative) error {
 	return nil
 }
 
-// candidatesForDimension returns the values to try for dimension d, restricted
-// to the ports and issuers that the options permit.
+// candidatesForAttribute returns the values that test requests should try for
+// the request attribute d. Ports and JWT issuers are restricted to those that
+// the options permit.
 func (s *querySearch) candidatesForAttribute(d dnf.RequestAttribute, constraints []dnf.Constraint) []candidateValue {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
 		var out []candidateValue
@@ -215,8 +218,8 @@ func (s *querySearch) candidatesForAttribute(d dnf.RequestAttribute, constraints
 	})
 }
 
-// valueMatches reports whether the value v of dimension d satisfies m, which
-// must constrain only that dimension.
+// valueMatches reports whether a request whose attribute d has the value v
+// satisfies the matcher m. The matcher must test only that attribute.
 func (s *querySearch) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
 	q := s.defaultQuery
 	setQueryAttribute(&q, d, v)
@@ -239,8 +242,8 @@ func (s *querySearch) queryMatches(m dnf.Matcher, q *query.Query) bool {
 	return err == nil && m.Match(r)
 }
 
-// matcherForAttribute returns p's constraints on dimension d, or nil if it has
-// none.
+// matcherForAttribute returns the conditions that the rule alternative p places
+// on the request attribute d, or nil if there are none.
 func (p *compiledAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
 	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
 	if i < 0 {

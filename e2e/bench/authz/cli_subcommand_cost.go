@@ -72,9 +72,10 @@ type CommandResourceUsage struct {
 	PeakMemory int64         // peak resident bytes
 }
 
-// MeasureSubcommands generates a directory with n policies and runs each of
-// [Subcommands] on it rounds times, using the binary at the path waypoint. It
-// returns the runs by subcommand name.
+// MeasureSubcommands generates a directory with n policies and measures each of
+// [Subcommands] on it, using the waypoint binary at binaryPath. The argument
+// rounds is the number of runs per subcommand. It returns the time and memory
+// of each run, keyed by subcommand name.
 func MeasureSubcommands(
 	ctx context.Context, binaryPath string, n, rounds int,
 ) (runs map[string][]CommandResourceUsage, err error) {

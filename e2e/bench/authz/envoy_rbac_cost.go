@@ -36,7 +36,8 @@ type Envoy struct {
 	listenerAddrs map[int]string
 }
 
-// NoRBAC is the policy count that selects the listener without an RBAC filter.
+// NoRBAC can be passed in place of a policy count to the methods of [Envoy]. It
+// selects the baseline listener, which has no RBAC filter.
 const NoRBAC = 0
 
 // StartEnvoy starts an Envoy with one worker and a listener for each policy

@@ -52,7 +52,9 @@ func H2Options() h2.Options {
 	}
 }
 
-// A Server plays the destination ztunnel and the application behind it.
+// A Server is the backend for proxy benchmarks. It simulates both the
+// destination ztunnel, which accepts HBONE tunnels, and the application that
+// responds inside them.
 type Server struct {
 	listener  net.Listener
 	acceptor  *hbone.Acceptor

@@ -21,7 +21,8 @@ type MeasurementWindow struct {
 	OnStart, OnEnd func()
 }
 
-// A Result holds the measurements taken during a [MeasurementWindow].
+// A Result holds the request count and the latencies that the load generator
+// recorded during the measurement period of a run.
 type Result struct {
 	Requests uint64
 	Elapsed  time.Duration
@@ -271,9 +272,9 @@ func CloseAll(conns []*Conn) {
 }
 
 // setupConcurrency is the number of requests in flight while tunnels are being
-// opened or checked. It is low because Envoy opens an upstream connection for
-// each new tunnel of a burst until it has one with capacity, and never closes
-// them.
+// opened or checked. It is low because, during a burst of new tunnels, Envoy
+// opens a new upstream connection for each tunnel until one connection has
+// spare capacity. Envoy never closes those extra connections.
 const setupConcurrency = 4
 
 // OpenTunnels opens tunnelsPerConn tunnels on each connection in conns, a few
@@ -289,8 +290,8 @@ func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, mes
 }
 
 // openClients opens tunnelsPerConn tunnels on each connection in conns, a few
-// at a time. It calls the function client on every tunnel and returns the
-// results.
+// at a time. It calls newClient for every tunnel and returns the resulting
+// clients.
 func openClients[C any](
 	ctx context.Context, conns []*Conn, tunnelsPerConn int, newClient func(*Tunnel) (C, error),
 ) ([]C, error) {

@@ -8,11 +8,13 @@ import (
 	"time"
 )
 
-// A DelayedLink simulates a long network path to a server. It delays data by
-// Delay and limits its throughput to Rate. It is a relay within this process,
-// so the TCP connections on both sides are short and never need to probe the
-// path's capacity. A measurement over a DelayedLink therefore shows only how
-// the proxy and HTTP/2 flow control cope with the latency.
+// A DelayedLink is a TCP relay that simulates a long network path to a server.
+// It delays data by Delay and limits its throughput to Rate.
+//
+// The relay runs in this process, so the real TCP connections on both sides
+// have no latency and never need to probe the path's capacity. A measurement
+// over a DelayedLink therefore shows only how the proxy and HTTP/2 flow control
+// cope with the latency.
 type DelayedLink struct {
 	Delay time.Duration // one-way delay
 	Rate  float64       // bytes per second in each direction

@@ -160,14 +160,16 @@ func (t Target) NewGetRequest(path string, length int64) *Request {
 // deniedBody is the body of Envoy's response to a request that a policy denies.
 const deniedBody = "RBAC: access denied"
 
-// NewDeniedPostRequest returns a POST request for path that expects Envoy's
-// response to an RBAC denial.
+// NewDeniedPostRequest returns a POST request for path that a policy is
+// expected to deny. The expected response is the one that Envoy sends for an
+// RBAC denial.
 func (t Target) NewDeniedPostRequest(path string) *Request {
 	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
-// NewDeniedGetRequest returns a GET request for path that expects Envoy's
-// response to an RBAC denial.
+// NewDeniedGetRequest returns a GET request for path that a policy is expected
+// to deny. The expected response is the one that Envoy sends for an RBAC
+// denial.
 func (t Target) NewDeniedGetRequest(path string) *Request {
 	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
@@ -259,8 +261,9 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
 
-// readBody reads and checks the rest of the response body for r. The argument
-// first is the part of the body that has already been read.
+// readBody reads the rest of the response body and checks it against the
+// expectations of r. bodyStart holds the body bytes that were already read
+// along with the headers.
 func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 	if int64(len(bodyStart)) > r.WantLength {
 		return fmt.Errorf("%d bytes after the answer's end", int64(len(bodyStart))-r.WantLength)

@@ -26,7 +26,8 @@ type HTTP2Request struct {
 	WantGRPCStatus string
 }
 
-// HTTP2Get is the HTTP/2 equivalent of [Target.NewGetRequest].
+// HTTP2Get returns an HTTP/2 GET request for path that expects status 200 and a
+// response body of the given length in bytes.
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length,
@@ -42,9 +43,9 @@ func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	}
 }
 
-// UnaryCall returns a unary gRPC call to method. The arguments sent and
-// received are the sizes of the request message and the expected response
-// message in bytes, excluding the gRPC prefix.
+// UnaryCall returns a unary gRPC call to method. requestBytes and responseBytes
+// are the sizes of the request message and of the expected response message,
+// excluding the gRPC prefix.
 func (t Target) UnaryCall(method string, requestBytes, responseBytes int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(requestBytes),
@@ -177,10 +178,9 @@ func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	return nil
 }
 
-// OpenHTTP2Conns opens tunnels on every HBONE connection in conns, starts an
-// HTTP/2 connection in every tunnel, and sends the request m on it once. It
-// sets up a few tunnels at a time. The argument each is the number of tunnels
-// per HBONE connection.
+// OpenHTTP2Conns opens countPerConn tunnels on every HBONE connection in conns.
+// It starts an HTTP/2 connection in every tunnel and sends the request m on it
+// once. It sets up a few tunnels at a time.
 func OpenHTTP2Conns(ctx context.Context, conns []*Conn, countPerConn int, m *HTTP2Request) ([]*HTTP2Conn, error) {
 	return openClients(ctx, conns, countPerConn, func(t *Tunnel) (*HTTP2Conn, error) {
 		c := t.StartHTTP2()
@@ -188,8 +188,9 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, countPerConn int, m *HTT
 	})
 }
 
-// RunStreamLoop sends the request m in a closed loop on http2Conns. The
-// argument each is the number of streams that every connection keeps in flight.
+// RunStreamLoop generates load by sending the request m again as soon as a
+// response completes. It keeps countPerConn streams in flight on each of
+// http2Conns, and returns the results for the period w.
 func RunStreamLoop(
 	ctx context.Context, http2Conns []*HTTP2Conn, countPerConn int, m *HTTP2Request, w MeasurementWindow,
 ) (*Result, error) {

@@ -90,9 +90,9 @@ func TestOpenLoopKeepsItsRate(t *testing.T) {
 	}
 }
 
-// TestOpenLoopLatencyIncludesQueueing verifies that when responses are slow,
-// the latency of a request includes the time between becoming due and being
-// sent.
+// TestOpenLoopLatencyIncludesQueueing covers load at a fixed request rate with
+// slow responses. It verifies that the latency of a request is measured from
+// its scheduled send time, and so includes the time that it waited to be sent.
 func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 )
 
-// TestForwarderTunnelsConnections verifies that a plain HTTP client can open
-// more connections through a Forwarder than two HBONE connections to the
-// backend can carry.
+// TestForwarderTunnelsConnections verifies that a Forwarder opens additional
+// HBONE connections as needed. A plain HTTP client opens more connections
+// through it than two HBONE connections to the backend could carry.
 func TestForwarderTunnelsConnections(t *testing.T) {
 	target, b := startBackend(t)
 	e, err := load.NewForwarder("127.0.0.1:0", target)

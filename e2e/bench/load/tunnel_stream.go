@@ -17,8 +17,9 @@ type tunnelStream interface {
 	Reset(code message.ResetCode)
 }
 
-// peerStream is the tunnelStream of a client that grants flow-control credit as
-// ztunnel does; see [Target.GrantWindowOnRead].
+// peerStream is a tunnelStream that grants HTTP/2 flow-control credit only
+// after the application has read the data, as ztunnel does. It is used if
+// [Target.GrantWindowOnRead] is set.
 type peerStream struct{ *hbonepeer.Stream }
 
 func (s peerStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }

@@ -78,8 +78,8 @@ var headerNames = []string{
 	"user-agent", "accept", "Authorization", "origin", ":authority", ":path", ":method", ":scheme", "host",
 }
 
-// randomWord returns a constant for a policy: a vocabulary word of kind k, or a
-// substring of one.
+// randomWord returns a string for use in a generated policy: one of the sample
+// values of kind k, such as a path or a host, or a substring of one.
 func (w Generator) randomWord(k valueKind) string {
 	s := pickRandom(w, sampleValuesByKind[k])
 	if w.chanceOneIn(4) && len(s) > 1 {

@@ -11,8 +11,8 @@ import (
 
 const generatedSetCount = 400
 
-// TestSetsCompile verifies that every generated set compiles, and that the sets
-// have at least one filter on average.
+// TestSetsCompile verifies that every randomly generated policy set compiles,
+// and that the sets have at least one RBAC filter on average.
 func TestSetsCompile(t *testing.T) {
 	filters := 0
 	for i := range uint64(generatedSetCount) {
@@ -38,8 +38,8 @@ func TestSetsCompile(t *testing.T) {
 	}
 }
 
-// TestSameSeedSamePairs verifies that a failing pair can be reproduced from its
-// seed.
+// TestSameSeedSamePairs verifies that the same seed generates the same policy
+// sets and requests, so that a failed comparison can be reproduced.
 func TestSameSeedSamePairs(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
@@ -87,8 +87,9 @@ func TestRequestsAreWellFormed(t *testing.T) {
 	}
 }
 
-// TestRequestsOftenMatchPolicies verifies that requests reuse the constants of
-// their set, so that policies match neither too rarely nor too often.
+// TestRequestsOftenMatchPolicies verifies that generated requests reuse the
+// values in their policy set, so that policies match neither too rarely nor too
+// often.
 func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
 	for i := range uint64(generatedSetCount) {

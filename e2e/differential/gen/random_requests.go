@@ -20,8 +20,8 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 	return all
 }
 
-// RandomRequests returns n requests that are aimed at the boundaries of the
-// policies in s.
+// RandomRequests returns n random requests that are built from the values in
+// the policies of s, so that they match those policies or narrowly miss them.
 func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
@@ -99,8 +99,9 @@ func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name strin
 	}
 }
 
-// valueNearLiteral returns one of constants or a vocabulary word of kind k,
-// possibly with small mutations.
+// valueNearLiteral returns a request value that matches a policy or narrowly
+// misses it. It picks one of the given policy values or a built-in sample value
+// of kind k, and may apply small random edits.
 func (w Generator) valueNearLiteral(constants []string, k valueKind) string {
 	if len(constants) == 0 || w.chanceOneIn(5) {
 		constants = sampleValuesByKind[k]

@@ -106,7 +106,9 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	return rng.Contains(addr) || w.deviations&DeviationMappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
-// matchUnknownAddr returns the result of matching an unknown address or port.
+// matchUnknownAddr reports whether a condition on an address or port matches a
+// request for which that value is unknown. The parameter certain is true if the
+// condition must match whatever the value is; see evaluator.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
 	return w.deviations&DeviationUnknownAddress != 0 && !certain
 }

@@ -54,7 +54,8 @@ const (
 		DeviationMappedAddress | DeviationHostCase | DeviationForwardedAddress
 )
 
-// DeviationNames maps each exception to a short description.
+// DeviationNames maps each deliberate difference between package authz and
+// Envoy to a short description.
 var DeviationNames = map[EnvoyDeviation]string{
 	DeviationRepeatedHeader:   "a header on several lines",
 	DeviationUnknownAddress:   "an address that is not known",
@@ -64,9 +65,9 @@ var DeviationNames = map[EnvoyDeviation]string{
 	DeviationForwardedAddress: "the peer behind x-forwarded-for",
 }
 
-// Decide returns the outcome of the filter chain s for the request r. The
-// argument with selects the deviations from Envoy to apply. With no deviations,
-// the outcome is Envoy's.
+// Decide returns the outcome of the RBAC filter chain s for the request r. It
+// behaves like Envoy, except for the given deviations, which are deliberate
+// differences of package authz.
 func Decide(s *pair.PolicySet, r *authz.Request, deviations EnvoyDeviation) pair.ChainOutcome {
 	a := pair.ChainOutcome{Allowed: true}
 	last := 0

@@ -10,9 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// TestOracleWithExceptionsMatchesAuthz verifies, without an Envoy, that the
-// oracle with all exceptions agrees with authz, and that each exception changes
-// at least one outcome.
+// TestOracleWithExceptionsMatchesAuthz verifies that this package's reference
+// evaluator agrees with package authz if all deviations from Envoy are enabled.
+// It also verifies that each deviation changes at least one outcome. The test
+// needs no Envoy.
 func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 	changed := map[oracle.EnvoyDeviation]int{}
 	for i := range uint64(3000) {
@@ -66,9 +67,10 @@ func describeRequest(v *authz.Request, c *pair.ConnSpec) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 
-// TestInlineHeadersMatchAuthz verifies that authz knows every header in the
-// oracle's list. The oracle has a separate list, obtained by probing Envoy, so
-// that an error in one is not copied to the other.
+// TestInlineHeadersMatchAuthz verifies that package authz treats every header
+// in InlineHeaders as one whose repeated lines Envoy joins. The two packages
+// have separate lists, so that an error in one is not copied to the other.
+// InlineHeaders was obtained by probing Envoy.
 func TestInlineHeadersMatchAuthz(t *testing.T) {
 	for _, name := range oracle.InlineHeaders {
 		if !authz.OneLine(name) {

@@ -99,12 +99,14 @@ type FilterOutcome struct {
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearUnobservable clears the values of the outcome that Envoy does not
-// expose. The argument last is the index of the last filter that ran. The
-// network filter records no result for its enforced rules. An HTTP filter that
-// denies a request records its results only after it has sent the response, too
-// late for the response to include them. ResponseCodeDetails still describes
-// the denial.
+// ClearUnobservable clears the parts of the outcome that a real Envoy does not
+// expose, so that outcomes can be compared. lastFilterIndex identifies the last
+// RBAC filter that ran.
+//
+// The network filter records no result for its enforced rules. An HTTP filter
+// that denies a request records its results only after it has sent the
+// response, too late for the response to include them. ResponseCodeDetails
+// still describes the denial.
 func (a *ChainOutcome) ClearUnobservable(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.Filters {

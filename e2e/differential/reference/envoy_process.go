@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// Envoy is a running reference Envoy. RunQueries may be called concurrently,
-// but LoadPolicySets must not be called while queries are running.
+// Envoy is a running Envoy process whose RBAC decisions serve as the reference
+// for package authz. RunQueries may be called concurrently, but LoadPolicySets
+// must not be called while queries are running.
 type Envoy struct {
 	process            *envoy.Process
 	dir                string
@@ -89,8 +90,8 @@ func (e *Envoy) Port(l *pair.EnvoyListener) uint16 { return e.ports[l.Name] }
 
 func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
-// writeRoutes atomically replaces the route file with a new generation for
-// sets.
+// writeRoutes atomically replaces the route configuration file that Envoy
+// watches. The new version has one route for each of the given policy sets.
 func (e *Envoy) writeRoutes(sets []*pair.PolicySet) error {
 	e.routeConfigVersion++
 	b, err := marshalRoutes(sets, e.routeConfigVersion)

@@ -17,9 +17,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// marshalRoutes returns the contents of the route file. It has one route for
-// each set, selected by the set's index, and a marker route that identifies the
-// generation.
+// marshalRoutes returns the contents of the route configuration file for Envoy.
+// It has one route for each policy set, selected by the set's index. An
+// additional route identifies the version number given as generation, so that a
+// caller can detect when Envoy has loaded the file.
 func marshalRoutes(sets []*pair.PolicySet, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {

@@ -19,11 +19,12 @@ type PolicyRequestPair struct {
 	Request   *pair.Request
 }
 
-// Shrink repeatedly replaces p with a smaller policy set and request that still
-// fail, and returns the last such pair. It calls findFailing with batches of at
-// most limit candidates, because the fixed cost of a call exceeds the cost per
-// pair. findFailing returns the index of a failing candidate, or -1 if there is
-// none.
+// Shrink minimizes a failing test case. It repeatedly replaces p with a smaller
+// policy set and request that still fail, and returns the last such pair. The
+// callback findFailing tests a batch of candidates and returns the index of a
+// failing one, or -1 if there is none. A batch has at most limit candidates;
+// batching is used because the fixed cost of a call exceeds the cost per
+// candidate.
 func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {

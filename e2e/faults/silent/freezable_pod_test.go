@@ -24,8 +24,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A podProcess is an upstream pod that runs as a separate process, so that it
-// can be stopped.
+// A podProcess is a simulated upstream pod. It runs as a separate process, so
+// that a test can freeze it with SIGSTOP.
 type podProcess struct {
 	addr netip.Addr
 	cmd  *exec.Cmd
@@ -38,7 +38,8 @@ type podConfig struct {
 	Cert, Key []byte // DER-encoded
 }
 
-// startPod runs the test binary as a pod that listens on addr.
+// startPod starts a copy of the test binary that acts as an upstream pod and
+// listens on addr.
 func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 	t.Helper()
 	id := s.PodTLS().Certificates[0]
@@ -117,9 +118,10 @@ func (p *podProcess) blackholeRule() *netlink.Rule {
 	return r
 }
 
-// By default, the kernel looks up local addresses before all other routing
-// rules. In the test's namespace, these priorities put the blackhole rules
-// first.
+// These are the priorities of two Linux routing rules: the rule that drops a
+// pod's packets, and the rule that looks up local addresses. By default, the
+// kernel looks up local addresses first. In the test's network namespace, these
+// priorities put the drop rule first.
 const blackholeRulePriority, localRulePriority = 5, 10
 
 func demoteLocalRoutingRule() error {

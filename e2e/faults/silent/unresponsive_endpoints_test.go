@@ -29,8 +29,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// These environment variables select the role of the test binary when it runs
-// itself.
+// The test binary starts copies of itself. These environment variables make a
+// copy act as an upstream pod, or mark it as running inside the test's network
+// namespace.
 const (
 	podModeEnv     = "SILENT_POD"    // if set, run as a pod
 	inNamespaceEnv = "SILENT_INSIDE" // if set, already in the network namespace
@@ -208,8 +209,8 @@ func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
 	return l
 }
 
-// run sends 200 requests per second for the given duration. It returns the
-// fraction that failed or took more than a second.
+// measureSlowFraction sends 200 requests per second for the given duration. It
+// returns the fraction of requests that failed or took more than a second.
 func (l *openLoopClients) measureSlowFraction(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)

@@ -36,8 +36,9 @@ var PrometheusProgram = lab.Program{
 	Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
-// Programs returns the programs that [lab.Main] must build. If withEnvoy is
-// true, it includes the programs of the [Envoy] image.
+// Programs returns the Go programs that [lab.Main] must build for this
+// package's container images. If withEnvoy is true, the result includes the
+// programs of the [Envoy] image.
 func Programs(withEnvoy bool) []lab.Program {
 	programs := []lab.Program{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
@@ -112,8 +113,8 @@ func Prometheus() (runner.Image, error) {
 	})
 }
 
-// withSharedLibraries returns i with the shared libraries that its programs
-// need.
+// withSharedLibraries returns the container image i with the shared libraries
+// that its executables need added to it.
 func withSharedLibraries(i runner.Image) (runner.Image, error) {
 	files := maps.Clone(i.Files)
 	for path, file := range i.Files {

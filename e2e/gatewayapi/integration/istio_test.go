@@ -74,8 +74,9 @@ func compileIstioTests(dir string) error {
 	return cmd.Run()
 }
 
-// installValues holds the installation values of Istio's own test runs that are
-// relevant to these tests.
+// installValues holds the Istio installation values (key=value settings) that
+// Istio's own test runs use. It is limited to the values that affect the
+// ambient integration tests.
 var installValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",

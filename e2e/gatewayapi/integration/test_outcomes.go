@@ -77,7 +77,9 @@ func (r *TestOutputParser) Outcomes() map[string]string {
 	return outcomes
 }
 
-// WriteOutcomes saves the test outcomes of proxy in dir, for [ReadOutcomes].
+// WriteOutcomes writes the outcome of each Istio test to a YAML file in dir,
+// which [ReadOutcomes] can read. The argument proxy is the name of the proxy
+// that was tested.
 func WriteOutcomes(dir, proxy string, outcomes map[string]string) error {
 	text, err := yaml.Marshal(outcomes)
 	if err != nil {

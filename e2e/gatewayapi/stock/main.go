@@ -26,8 +26,9 @@ func main() {
 	os.Exit(code)
 }
 
-// runStockEnvoy starts Envoy with the agent's arguments and a rewritten
-// bootstrap, and returns Envoy's exit code.
+// runStockEnvoy runs an unmodified Envoy with args, the arguments from Istio's
+// pilot-agent, and returns Envoy's exit code. It first removes Istio's
+// extensions from the bootstrap configuration.
 func runStockEnvoy(args []string) (int, error) {
 	at := slices.Index(args, "-c") + 1
 	if at == 0 || at == len(args) {

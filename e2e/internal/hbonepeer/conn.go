@@ -38,7 +38,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// These settings were observed from a real ztunnel.
+// These HTTP/2 flow control, stream limit and ping settings were observed from
+// a real ztunnel.
 const (
 	StreamWindow = 4 << 20
 	ConnWindow   = 16 << 20
@@ -392,9 +393,10 @@ func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 	return c.sendWindowUpdates(s, n-int64(len(data))) // padding counts as read
 }
 
-// sendWindowUpdates records that n bytes have been read, and sends the
-// WINDOW_UPDATE frames that are due for the connection and for s. s may be nil.
-// The caller must hold c.mu.
+// sendWindowUpdates records that the application has read n more bytes. It
+// sends a WINDOW_UPDATE frame for the connection, and for the stream s, if
+// enough bytes have been read since the previous update. s may be nil. The
+// caller must hold c.mu.
 func (c *Conn) sendWindowUpdates(s *Stream, n int64) error {
 	if n == 0 || c.err != nil {
 		return nil //nolint:nilerr // a closed connection needs no credit

@@ -95,8 +95,9 @@ func TestEchoBeyondWindowSize(t *testing.T) {
 	}
 }
 
-// TestCreditReturnedAfterThirdOfWindow verifies that credit is returned when a
-// third of the window has been read, and not earlier.
+// TestCreditReturnedAfterThirdOfWindow verifies that the receiver sends a
+// WINDOW_UPDATE when a third of the flow control window has been read, and not
+// earlier.
 func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
 	c := receiveWindow{availableBytes: StreamWindow}
 	for sent := 0; ; sent += 1000 {

@@ -242,8 +242,9 @@ func (s *Stream) Reset(code http2.ErrCode) {
 	s.resetLocked(code)
 }
 
-// resetLocked resets the stream. It discards unread data, which counts as read
-// for the connection's flow control. The caller must hold the connection's mu.
+// resetLocked aborts the stream with RST_STREAM and the given code. It discards
+// unread data and credits those bytes to the connection's flow control window.
+// The caller must hold the connection's mu.
 func (s *Stream) resetLocked(code http2.ErrCode) {
 	if s.conn.streams[s.id] != nil {
 		_ = s.conn.framer.WriteRSTStream(s.id, code) // writes to a buffer and cannot fail

@@ -19,8 +19,8 @@ import (
 	"testing"
 )
 
-// portClaims keeps the sockets of claimed ports reachable, so that the garbage
-// collector does not close them.
+// portClaims holds the sockets that reserve ports for this process. Keeping
+// them referenced prevents the garbage collector from closing them.
 var portClaims sync.Map
 
 // ClaimPorts returns n distinct ports that are unused on every address. They

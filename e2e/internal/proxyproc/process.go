@@ -41,8 +41,8 @@ func newProcess(name string, files map[string][]byte) (*process, error) {
 	return p, nil
 }
 
-// start runs cmd in the process's directory and polls ready until it returns
-// nil.
+// start runs cmd in the process's temporary directory. It then calls the
+// readiness probe, the function ready, repeatedly until the probe returns nil.
 func (p *process) start(ctx context.Context, s ProxySetup, cmd *exec.Cmd, ready func(context.Context) error) error {
 	log, err := os.Create(p.logFile())
 	if err != nil {

@@ -101,8 +101,8 @@ type ProxyKind struct {
 	CheckSetup func(ProxySetup) string
 }
 
-// UnsupportedReason returns the reason why s does not support setup, or "" if
-// it does.
+// UnsupportedReason returns the reason why this kind of proxy cannot run with
+// the given setup, or "" if it can.
 func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
 	if s.CheckSetup == nil {
 		return ""

@@ -84,7 +84,7 @@ func CPUBusyTime(cpus []int) (time.Duration, error) {
 	return time.Duration(sum) * clockTick, nil
 }
 
-// Memory is the memory usage of a process, in bytes.
+// MemoryUsage is the memory usage of a process, in bytes.
 type MemoryUsage struct {
 	Resident  int64 `json:"resident"`  // VmRSS, including pages of the binary
 	Anonymous int64 `json:"anonymous"` // RssAnon: heap and stacks
@@ -113,8 +113,8 @@ func MemoryOf(pid int) (MemoryUsage, error) {
 	return m, nil
 }
 
-// ResetPeakMemory resets [Memory.Peak] of process pid to its current resident
-// size.
+// ResetPeakMemory resets [MemoryUsage.Peak] of process pid to its current
+// resident size.
 func ResetPeakMemory(pid int) error {
 	// 5 resets VmHWM; see proc(5).
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)

@@ -18,10 +18,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Waypoint returns the [ProxyKind] for gowaypoint. The binary is started as in
-// its container, as "proxy waypoint" with the environment and the files of
-// Istio's template. It receives its configuration over delta ADS and reads its
-// certificates from the files that a SPIFFE provider would mount.
+// Waypoint returns the [ProxyKind] that runs the gowaypoint executable at the
+// path binary. The executable is started as "proxy waypoint", with the
+// environment variables and files that Istio gives a waypoint container. It
+// receives its configuration over delta ADS and reads its certificates from the
+// files that a SPIFFE provider would mount.
 func Waypoint(binary string) ProxyKind {
 	return ProxyKind{Name: "waypoint", SupportsXDS: true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
@@ -147,8 +148,8 @@ func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, er
 	return httpGet(ctx, url)
 }
 
-// Admin sends a request to the admin port and returns the response body, like
-// the method of envoy.Process. It supports only GET.
+// AdminRequest sends a request to the waypoint's admin port and returns the
+// response body. It supports only GET.
 func (w *waypointProcess) AdminRequest(ctx context.Context, method, path string) ([]byte, error) {
 	if method != http.MethodGet {
 		return nil, fmt.Errorf("%s %s: only GET is known", method, path)

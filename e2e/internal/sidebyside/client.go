@@ -10,16 +10,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// A Client opens HBONE tunnels from a side's client pod to its proxy, over one
-// or more connections.
+// A Client simulates a client pod. It opens HBONE tunnels, over one or more
+// connections, to one of the two compared proxies (Envoy or gowaypoint).
 type Client struct {
 	side     *Side
 	pool     hbonepeer.Pool
 	lastPort atomic.Int32
 }
 
-// Client returns a new client for the side's proxy. Its connections are closed
-// when the test ends.
+// Client returns a new HBONE client that connects to the proxy of s. Its
+// connections are closed when the test ends.
 func (s *Side) Client() *Client {
 	c := &Client{side: s}
 	d := tls.Dialer{
@@ -54,8 +54,8 @@ func (c *Client) OpenTunnel(authority string) (net.Conn, error) {
 	return hbonepeer.Tunnel{Stream: s}, nil
 }
 
-// HTTP returns an HTTP client whose connections are tunnels to authority. If h2
-// is true, the client uses HTTP/2 with prior knowledge.
+// NewHTTPClient returns an HTTP client whose connections are tunnels to
+// authority. If h2 is true, the client uses HTTP/2 with prior knowledge.
 func (c *Client) NewHTTPClient(authority string, h2 bool) *http.Client {
 	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.OpenTunnel(authority) }, h2)
 	c.side.t.Cleanup(client.CloseIdleConnections)

@@ -80,7 +80,8 @@ func ConnectionManager(r *testmesh.Resources) map[string]any {
 	return hcm
 }
 
-// A RequestOutcome is the observed result of one request.
+// A RequestOutcome holds the values that a test observed for one request
+// through one proxy, such as the response's status and body.
 type RequestOutcome struct {
 	Case, Request string
 	// Values holds the values to compare, under keys such as "status", "body"
@@ -88,10 +89,10 @@ type RequestOutcome struct {
 	Values map[string]string
 }
 
-// Compare fails the test if the two sides have different outcomes for the same
-// request. It also compares the counters whose names contain one of the strings
-// in counters. The expected differences are listed in file, in the format
-// described at [ExpectedDifferences].
+// Compare fails the test if Envoy and gowaypoint have different outcomes for
+// the same request. It also compares the proxies' stats counters whose names
+// contain one of counterSubstrings. It tolerates the differences that are
+// listed in the named file, in the format described at [ExpectedDifferences].
 func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]RequestOutcome, counterSubstrings []string, file string) {
 	t.Helper()
 	known := ReadDifferences(t, file)

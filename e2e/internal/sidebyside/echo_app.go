@@ -27,8 +27,8 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// Echo is a pod application, for [Options.ServeTunnel], that responds with a
-// description of each request that it receives.
+// Echo serves HTTP on the tunnel c and responds with a description of each
+// request that it receives. Use it as [Options.ServeTunnel].
 func Echo(_ *Side, c *Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)

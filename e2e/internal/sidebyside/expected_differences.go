@@ -52,8 +52,9 @@ func ReadDifferences(t testing.TB, file string) *ExpectedDifferences {
 	return all
 }
 
-// Has reports whether the given difference is listed, and marks the matching
-// entries as seen.
+// MatchAndMarkSeen reports whether the given difference between Envoy and
+// gowaypoint is an expected one. It marks the matching entries as seen, for
+// [ExpectedDifferences.CheckAllSeen].
 func (d *ExpectedDifferences) MatchAndMarkSeen(caseName, key, envoyValue, waypointValue string) bool {
 	found := false
 	for _, l := range d.entries {

@@ -71,8 +71,8 @@ func (s *Side) Stop() {
 	})
 }
 
-// A Lab holds the Envoy side and the gowaypoint side of a comparison. One CA
-// issues the identities of both.
+// A Lab is a test environment that runs Envoy and gowaypoint side by side, each
+// with a client and a destination pod. One CA issues all of their certificates.
 type Lab struct {
 	Envoy, Waypoint *Side
 	CA              *testmesh.CA
@@ -141,9 +141,9 @@ func Start(t testing.TB, o Options) *Lab {
 	return lab
 }
 
-// PodTLS returns a TLS configuration for a server that the pod runs outside of
-// HBONE. It has the pod's certificate and is meant for clients that present the
-// proxy's certificate.
+// PodTLS returns a TLS configuration for a non-HBONE server in the destination
+// pod. The server presents the pod's certificate, and its clients are expected
+// to present the proxy's certificate.
 func (s *Side) PodTLS() *tls.Config {
 	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
@@ -164,13 +164,15 @@ func (l *Lab) ForEachSideParallel(f func(*Side)) {
 	wg.Wait()
 }
 
-// addr returns the address with the given host number in the side's network.
+// addr returns the IP address in this side's /24 loopback network whose last
+// octet is host.
 func (s *Side) addr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.NetworkPrefix, host))
 }
 
-// MaskNetworkPrefix replaces the side's network prefix in text with a
-// placeholder that is the same for both sides.
+// MaskNetworkPrefix replaces the first three octets of this side's IP addresses
+// in text with a fixed placeholder, so that output from Envoy and gowaypoint
+// can be compared.
 func (s *Side) MaskNetworkPrefix(text string) string {
 	return strings.ReplaceAll(text, s.NetworkPrefix+".", "net.")
 }
@@ -211,8 +213,8 @@ var builtBinary struct {
 	err       error
 }
 
-// Main runs the tests of a package that starts labs, and then removes the
-// binary that the labs share. Call it from TestMain.
+// Main runs a package's tests and then removes the gowaypoint binary that was
+// built for them. Call it from TestMain in packages that use [Start].
 func Main(m *testing.M) {
 	code := m.Run()
 	if builtBinary.dir != "" {
@@ -244,8 +246,9 @@ func WaypointBinary(t testing.TB) string {
 // auxiliary server such as a trace collector.
 func (s *Side) Listen() net.Listener { return s.ListenOn(0) }
 
-// ListenOn is like [Side.Listen] but uses the given port, so that the port can
-// be the same on both sides.
+// ListenOn listens on the given port at the destination pod's address. Unlike
+// [Side.Listen], it lets the Envoy side and the gowaypoint side use the same
+// port.
 func (s *Side) ListenOn(port int) net.Listener {
 	s.t.Helper()
 	// A port fits in uint16.

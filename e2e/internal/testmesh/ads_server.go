@@ -94,7 +94,8 @@ func (s *resourceSet) put(r *discoveryv3.Resource) {
 	s.list = append(s.list, r)
 }
 
-// A Workload describes a peer, as in istiod's workload discovery.
+// A Workload describes a pod, as istiod's workload discovery service reports it
+// to a proxy.
 type Workload struct {
 	Name           string
 	Address        netip.Addr
@@ -196,8 +197,8 @@ func (p *ControlPlane) StreamCount() int {
 	return len(p.streams)
 }
 
-// Put adds or replaces r without pushing it. Only proxies that subscribe to r
-// afterward receive it.
+// StoreWithoutPush adds or replaces r without pushing it. Only proxies that
+// subscribe to r afterward receive it.
 func (p *ControlPlane) StoreWithoutPush(r *discoveryv3.Resource) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -246,10 +247,11 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	}
 }
 
-// Replace makes the given resources the control plane's whole set, and pushes
-// the differences. Changed resources are sent in the given order, and removals
-// are sent last. Like istiod, Replace resends the endpoints of a changed
-// cluster, because Envoy keeps using the old cluster until it receives them.
+// Replace replaces all of the control plane's xDS resources with the given
+// ones, and pushes the differences to the connected proxies. Changed resources
+// are sent in the given order, and removals are sent last. Like istiod, Replace
+// resends the endpoints of a changed cluster, because Envoy keeps using the old
+// cluster until it receives them.
 func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}
@@ -290,8 +292,8 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 // or NACKed.
 func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedCount.Load() == 0 }
 
-// A pendingPush holds responses for a stream to send without a preceding
-// request.
+// A pendingPush holds xDS responses that are queued for one ADS stream because
+// the configuration changed, not because the proxy requested them.
 type pendingPush struct {
 	responses   []*discoveryv3.DeltaDiscoveryResponse
 	sendStarted chan time.Time

@@ -19,7 +19,7 @@ type Policy struct {
 	// UsePathTemplates gives the non-matching policies path templates that
 	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
 	// narrow these down, so they must be evaluated one by one. A path such as
-	// [NearTemplatePath] partially matches each of them.
+	// [NearMissRequestPath] partially matches each of them.
 	UsePathTemplates bool
 	// MatchPrincipal makes the rules match the client's identity in addition to
 	// the method.
@@ -84,7 +84,7 @@ func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byt
 	return json.Marshal(jsonObject{"policies": policies})
 }
 
-// NearTemplatePath is a request path that resembles the templates of
+// NearMissRequestPath is a request path that resembles the templates of
 // [Policy.UsePathTemplates] but matches none of them.
 const NearMissRequestPath = "/shop/cart-items/7"
 

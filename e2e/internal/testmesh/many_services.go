@@ -74,8 +74,8 @@ type serviceTemplate struct {
 // of each service can be regenerated individually.
 type ServiceResources struct{ serviceTemplate }
 
-// Resources splits the single-service configuration into templates and returns
-// a generator for the resources of s.
+// Resources returns a generator for the xDS resources of all services in s. The
+// generator uses the resources of a single service as templates.
 func (s ManyServicesConfig) Resources() (*ServiceResources, error) {
 	r, err := s.Config.Resources()
 	if err != nil {
@@ -205,8 +205,9 @@ func (m *ServiceResources) Workload(i int) Workload {
 	}
 }
 
-// StartControlPlane starts a control plane that serves the resources of all
-// services, the workloads of their pods, and the workloads in others.
+// StartControlPlane starts an xDS control plane that serves the resources of
+// all services and the workloads of their pods. The argument others lists
+// additional workloads to serve.
 func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := m.services.Count
 	if n > MaxServices {

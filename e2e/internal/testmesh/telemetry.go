@@ -45,8 +45,9 @@ func (t Telemetry) EffectiveSamplePercent() float64 {
 	return t.SamplePercent
 }
 
-// apply converts r, which must have the default telemetry, to the resources
-// that istiod sends for the settings in t.
+// applyToResources adds the access log, tracing and metrics settings of t to
+// the xDS resources r, as istiod would. The resources must have the default
+// telemetry settings.
 func (t Telemetry) applyToResources(r *Resources) error {
 	var parts struct {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`

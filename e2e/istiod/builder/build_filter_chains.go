@@ -111,9 +111,9 @@ func Build(r *Request) (*Response, error) {
 	return out, nil
 }
 
-// read parses and checks an object as the API server and istiod do together.
-// The API server rejects unknown fields, and istiod validates the values. If
-// unvalidated is true, validation errors are ignored.
+// parseAndValidate parses and checks an object as the API server and istiod do
+// together. The API server rejects unknown fields, and istiod validates the
+// values. If unvalidated is true, validation errors are ignored.
 func parseAndValidate(text string, unvalidated bool) (config.Config, error) {
 	var object crd.IstioKind
 	if err := yaml.Unmarshal([]byte(text), &object); err != nil {
@@ -197,7 +197,7 @@ func buildChain(
 	return out, nil
 }
 
-// newPush returns the push context for an incremental push in which only
+// newPushContext returns the push context for an incremental push in which only
 // policies have changed. A full push would require controllers that are
 // irrelevant here.
 func newPushContext(
@@ -237,8 +237,8 @@ func (s Service) toIstioService() *model.Service {
 	}
 }
 
-// quiet disables istiod's logging. Otherwise, istiod would log each of the
-// thousands of policies that it translates only partially.
+// disableIstiodLogging disables istiod's logging. Otherwise, istiod would log
+// each of the thousands of policies that it translates only partially.
 var disableIstiodLogging = sync.OnceFunc(func() {
 	for _, scope := range log.Scopes() {
 		scope.SetOutputLevel(log.NoneLevel)

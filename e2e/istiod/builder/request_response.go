@@ -1,8 +1,9 @@
 package builder
 
-// A Request is a set of objects and the cases to build from them. Cases refer
-// to objects by index, so that a few hundred policies are parsed only once for
-// thousands of combinations.
+// A Request asks istiod's code to generate filter chains. It holds a list of
+// policy objects and the cases that use them. Cases refer to objects by index,
+// so that a few hundred policies are parsed only once for thousands of
+// combinations.
 type Request struct {
 	// Objects holds one AuthorizationPolicy or RequestAuthentication per
 	// element, as YAML, oldest first.
@@ -42,7 +43,8 @@ type Service struct {
 	External                  bool
 }
 
-// A Response is the result of a [Request].
+// A Response holds the filter chains that istiod generated for a [Request], and
+// the policy objects that it rejected.
 type Response struct {
 	// Refused maps the index of each object that istiod rejects to the reason,
 	// which is a validation error or a field that this release's API does not

@@ -289,8 +289,9 @@ func (c *container) prepareProcess() (processSpec, error) {
 	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
 }
 
-// environment resolves the container's environment variables in order, so that
-// later variables can refer to earlier ones.
+// environment returns the container's environment variables and a function that
+// looks one up by name. It resolves them in order, so that later variables can
+// refer to earlier ones.
 func (c *container) environment(
 	f downwardAPI, image Image,
 ) (env []string, lookup func(string) (string, bool), err error) {

@@ -23,8 +23,8 @@ import (
 // kubelet represents its static pods in the same way.
 const mirrorAnnotation = corev1.MirrorPodAnnotationKey
 
-// A Runner is the kubelet of one node. Set the exported fields and then call
-// Run once.
+// A Runner simulates the kubelet of one node: it runs the containers of pods as
+// local processes. Set the exported fields and then call Run once.
 type Runner struct {
 	Client kubernetes.Interface
 	// Node is the name of the node. Every unscheduled pod is bound to it.

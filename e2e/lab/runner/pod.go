@@ -19,8 +19,8 @@ import (
 // for tests.
 const volumeRefreshInterval = 2 * time.Second
 
-// A pod is the runner's state for one pod, from its binding to the node until
-// its removal.
+// A pod holds the simulated kubelet's state for one Kubernetes pod, from the
+// time it is scheduled to the node until it is removed.
 type pod struct {
 	runner          *Runner
 	namespace, name string

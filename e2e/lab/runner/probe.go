@@ -25,10 +25,10 @@ func validateProbe(p *corev1.Probe) error {
 	return nil
 }
 
-// watchProbe runs the probe once per period until ctx is done. It calls changed
-// with true after SuccessThreshold consecutive successes, and with false after
-// FailureThreshold consecutive failures. The initial state is neither healthy
-// nor unhealthy.
+// watchProbe runs the container probe p once per period until ctx is done. It
+// calls onChange with true after SuccessThreshold consecutive successes, and
+// with false after FailureThreshold consecutive failures. The initial state is
+// neither healthy nor unhealthy.
 func watchProbe(
 	ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, onChange func(healthy bool, err error),
 ) {

@@ -214,9 +214,9 @@ func writeVolumeAtomically(dir string, files volumeFiles, generation int) error 
 	return nil
 }
 
-// isVolumeCurrent reports whether the volume at dir already contains files. It
-// does not detect a file that was removed from files, because no volume source
-// here removes files.
+// isVolumeCurrent reports whether the volume directory dir already holds every
+// given file with the given contents. It does not detect extra files in dir,
+// because no supported volume source removes files.
 func isVolumeCurrent(dir string, files volumeFiles) bool {
 	for path, data := range files {
 		held, err := os.ReadFile(filepath.Join(dir, volumeDataSymlink, path))

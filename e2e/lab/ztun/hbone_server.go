@@ -104,8 +104,8 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 	relay(application, st)
 }
 
-// admit evaluates the policies for a tunnel. An allowed tunnel is reset if a
-// later policy change denies it.
+// authorizeTunnel evaluates the policies for a tunnel. An allowed tunnel is
+// reset if a later policy change denies it.
 func (s *Server) authorizeTunnel(
 	st tunnelConn, client string, from netip.Addr, address string,
 ) (release func(), err error) {

@@ -37,8 +37,9 @@ type CA struct {
 	Cluster    string // istiod's name for this cluster
 }
 
-// Fetch requests a certificate for spiffe with the given validity. The token
-// must belong to the service account in spiffe and have the audience istio-ca.
+// Fetch requests a workload certificate from istiod for the SPIFFE ID spiffe,
+// with the given validity period. The token must belong to the service account
+// in that ID and have the audience istio-ca.
 func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Duration) (*Identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -31,9 +31,10 @@ type admittedConn struct {
 	terminate func()
 }
 
-// AdmitConn evaluates the policies for c, as ztunnel does, and returns an error
-// if they deny it. If c is allowed and a later change denies it, terminate is
-// called, unless release has been called first.
+// AdmitConn evaluates the L4 authorization policies for the connection c and
+// returns an error if they deny it. If a later configuration change denies an
+// admitted connection, the store calls the terminate callback. Calling the
+// returned function stops these checks.
 func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -128,8 +129,8 @@ func (c ConnAttributes) satisfies(m *security.Match) bool {
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }
 
-// A matchResult is the result of checking one attribute against a pair of
-// positive and negative lists.
+// A matchResult is the result of checking one connection attribute against a
+// policy's values and its negated values, such as principals and notPrincipals.
 type matchResult int
 
 const (

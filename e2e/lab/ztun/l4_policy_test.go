@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// newPolicy returns a policy that has one rule with one clause, which holds
-// alternatives.
+// newPolicy returns a ztunnel authorization policy with a single rule, which
+// matches a connection if any of the given alternatives does.
 func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
 		Namespace: "default", Scope: scope, Action: action,

@@ -73,7 +73,8 @@ func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejec
 	return rejected
 }
 
-// A Hop is the next hop of a connection.
+// A Hop describes where a simulated ztunnel sends an outbound connection: to a
+// waypoint, to a workload, or to an address outside the mesh.
 type Hop struct {
 	Address string // IP:port to connect to
 	// Authority is the authority of the CONNECT request. If it is empty, the

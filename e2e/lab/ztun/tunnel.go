@@ -27,8 +27,8 @@ func (t tunnelConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close behaves like ztunnel when the application closes its connection. It
-// half-closes the stream, and resets it with CANCEL if more data arrives.
+// Close half-closes the HBONE stream, and resets it with CANCEL if more data
+// arrives. ztunnel does the same when an application closes its connection.
 func (t tunnelConn) Close() error {
 	err := t.CloseWrite()
 	go func() {

@@ -173,13 +173,15 @@ func (p *Pool) Close() {
 }
 
 // HTTP returns a client that sends every request through a tunnel to authority,
-// regardless of the host in its URL. If keep is true, tunnels are reused;
-// otherwise each request opens a new tunnel.
+// regardless of the host in its URL. If reuseTunnels is false, each request
+// opens a new tunnel.
 func (p *Pool) HTTP(authority string, reuseTunnels bool) *http.Client {
 	return NewHTTPClient(p.Connect, authority, reuseTunnels)
 }
 
-// NewHTTPClient is like [Pool.HTTP] but opens connections with connect.
+// NewHTTPClient returns a client that sends every request to authority, over
+// connections that the function connect opens. If reuseTunnels is false, each
+// request opens a new connection.
 func NewHTTPClient(
 	connect func(ctx context.Context, authority string) (net.Conn, error), authority string, reuseTunnels bool,
 ) *http.Client {

@@ -49,8 +49,8 @@ var failureLogOperators = []string{
 
 type jsonObject = map[string]any
 
-// configureFaults adds to a side's configuration the routes and clusters that
-// each cause one kind of failure.
+// configureFaults adds routes and clusters to one proxy's configuration r. Each
+// makes requests fail in a different way.
 func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
@@ -337,7 +337,8 @@ func fileLogger(path string, format jsonObject) jsonObject {
 		"log_format": format}}
 }
 
-// A faultCase is an entry of testdata/faults.txt.
+// A faultCase describes a request that fails in a specific way, and the
+// response flags that Envoy logs for it. It is read from testdata/faults.txt.
 type faultCase struct {
 	name, kind, request string
 	envoyFlags          string // response flags that Envoy logs
@@ -496,8 +497,8 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	t.Run("flags", func(t *testing.T) { compareFaultLogs(t, all, lab, ports) })
 }
 
-// compareFaultLogs compares the values of [failureLogOperators] in the two
-// sides' log lines for each fault.
+// compareFaultLogs verifies that Envoy and gowaypoint logged the same values of
+// [failureLogOperators] for each failed request.
 func compareFaultLogs(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)

@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// podClientSignals holds the channels with which each side's pod and client
-// wait for each other. The channel for a query string is closed when the pod
-// hangs in that request. The channel for a path is closed when the client has
-// received the start of the response.
+// podClientSignals holds the channels that synchronize the test's client and
+// backend pod. The channel for a query string is closed when the pod hangs in
+// that request. The channel for a path is closed when the client has received
+// the start of the response.
 var podClientSignals sync.Map
 
 func podClientSignal(s *sidebyside.Side, query string) chan struct{} {

@@ -110,7 +110,8 @@ type logService struct {
 	entries map[string]map[string]string
 }
 
-// logServices maps the name of each side to its *logService.
+// logServices maps the name of each compared proxy to the *logService that
+// receives its access logs.
 var logServices sync.Map
 
 func startLogService(s *sidebyside.Side) string {
@@ -172,8 +173,8 @@ func (s *logService) store(name string, port any, m proto.Message) {
 	s.entries[fmt.Sprint(name, " ", port)] = fields
 }
 
-// allFaultsLogged reports whether each of a side's service loggers has sent an
-// entry for each fault.
+// allFaultsLogged reports whether each gRPC access logger of the proxy s has
+// delivered an entry for each of the given failed requests.
 func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) bool {
 	v, _ := logServices.Load(s.Name)
 	service := v.(*logService)

@@ -20,7 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A logFilter is an entry of testdata/filters.txt.
+// A logFilter is a named access log filter configuration from
+// testdata/filters.txt.
 type logFilter struct {
 	name   string
 	filter jsonObject

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// operatorFixtureFile is the file with a fixture for each format operator. Its
-// header describes the format.
+// operatorFixtureFile is the file that records the expected value of each
+// access log format operator. A comment at its top describes the format.
 const operatorFixtureFile = "testdata/operators.txt"
 
 // An operatorFixture is a format operator with its parameters, and the values
@@ -27,8 +27,9 @@ type operatorFixture struct {
 	differenceReason      []string          // comment that explains the difference
 }
 
-// logValueNormalizers maps each fixture class to a function that masks the
-// parts of a value that vary between runs.
+// logValueNormalizers holds, by name, the functions that mask the parts of a
+// logged value that vary between runs. Each entry of [operatorFixtureFile]
+// selects one by name.
 var logValueNormalizers = map[string]func(string) string{
 	"": func(v string) string { return v },
 	// A number can have any length. On a busy machine, Envoy even logs negative
@@ -60,8 +61,9 @@ func regexpReplacer(pairs ...string) func(string) string {
 	}
 }
 
-// defaultRequestKey is the name that a fixture uses for all requests that it
-// does not list.
+// defaultRequestKey is the request name under which [operatorFixtureFile]
+// records an operator's value for all requests that are not listed
+// individually.
 const defaultRequestKey = "others"
 
 func readFixtures(t *testing.T) []*operatorFixture {

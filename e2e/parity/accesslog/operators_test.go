@@ -24,9 +24,9 @@ import (
 
 var recordFlag = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
-// fixtureRequests lists the requests from testdata/faults.txt whose values the
-// fixtures record. "connect" is the CONNECT request that carries the first of
-// them.
+// fixtureRequests lists the requests from testdata/faults.txt for which the
+// logged value of each operator is recorded. The name "connect" means the
+// CONNECT request of the tunnel that carries the first request.
 var fixtureRequests = []string{
 	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response",
 	"rewritten", "tls",
@@ -202,9 +202,9 @@ func compareOperators(
 // operatorValues maps each operator in one log line to its JSON-encoded value.
 type operatorValues map[string]string
 
-// readOperatorLogs reads a side's operator logs. The result is indexed by log
-// form and then by the client's port, which has the prefix "connect " for a
-// CONNECT request.
+// readOperatorLogs reads the access logs that contain all format operators from
+// the proxy s. The result has one map for each of [logFormatVariants], keyed by
+// the client's port. The key of a CONNECT request has the prefix "connect ".
 func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) []map[string]operatorValues {
 	t.Helper()
 	out := make([]map[string]operatorValues, len(logFormatVariants))

@@ -40,8 +40,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// A filterChainCase is a filter chain together with the requests that are sent
-// through it.
+// A filterChainCase is a test case that consists of a list of HTTP filters and
+// the requests to send through them.
 type filterChainCase struct {
 	Name    string       `json:"name"`
 	Filters []jsonObject `json:"filters"` // typed_config of filter-0, filter-1 and so on

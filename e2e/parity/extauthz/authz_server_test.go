@@ -31,8 +31,8 @@ type httpCheckResponse struct {
 	Body    string              `json:"body"`
 }
 
-// An authzServer is the authorization service of one side. The last segment of
-// a request's path selects its response.
+// An authzServer is a fake ext_authz service for one of the two compared
+// proxies. The last segment of a request's path selects its response.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
 	grpcResponses     map[string]jsonObject
@@ -41,8 +41,9 @@ type authzServer struct {
 	checkRequestsByID map[string]string // keyed by the id query parameter
 }
 
-// parseCheckPath returns the name of the response that path selects, and the
-// request's ID.
+// parseCheckPath extracts two values from the path of a test request: the name
+// of the response that the authorization service must send, and the request's
+// ID.
 func parseCheckPath(path string) (response, id string) {
 	u, err := url.Parse(path)
 	if err != nil {

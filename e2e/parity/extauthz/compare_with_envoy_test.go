@@ -155,8 +155,9 @@ func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	})
 }
 
-// sendRequest sends a request in the format of [filterCase.Requests], tagged
-// with id, and returns the response's status, headers and body.
+// sendRequest sends a request in the format of [filterCase.Requests] and
+// returns the response's status, headers and body. The id identifies the
+// request to the authorization service.
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
@@ -271,9 +272,9 @@ func sendAllRequests(
 	return got
 }
 
-// extendTimeouts replaces the short timeouts in the filter configuration o,
-// which are meant for in-process tests. Here the service must receive, and
-// sometimes respond to, a request within the timeout, even on a busy machine.
+// extendTimeouts lengthens the timeouts in the ext_authz configuration o. The
+// original values are meant for in-process tests and are too short for a
+// separate proxy process on a busy machine.
 func extendTimeouts(o jsonObject) {
 	for name, v := range o {
 		if inner, ok := v.(jsonObject); ok {

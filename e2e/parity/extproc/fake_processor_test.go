@@ -20,9 +20,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// An extProcServer is the external processing service of one side. For each
-// processing phase, it sends the response that the current case specifies, or
-// else lets the message continue unchanged.
+// An extProcServer is a fake ext_proc service for one of the two compared
+// proxies. For each processing phase, it sends the response that the current
+// test case specifies. By default, it lets the HTTP message continue unchanged.
 type extProcServer struct {
 	servicev3.UnimplementedExternalProcessorServer
 	mu               sync.Mutex
@@ -32,8 +32,9 @@ type extProcServer struct {
 	streamStarted    chan struct{} // receives a value when a stream starts
 }
 
-// startCase sets the server's responses for the next request and clears its
-// transcript.
+// startCase sets the responses, keyed by processing phase, that the server
+// sends for the next HTTP request. It also discards the messages recorded so
+// far.
 func (p *extProcServer) startCase(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -167,9 +167,9 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	}, err
 }
 
-// addLoggedValues adds each request's details, flags and metadata from the
-// access log at path to outcomes. It waits for the log to be complete, because
-// Envoy flushes it only every ten seconds.
+// addLoggedValues reads the access log at path and adds each request's response
+// code details, response flags and metadata to outcomes. It waits for the log
+// to be complete, because Envoy flushes it only every ten seconds.
 func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {

@@ -23,8 +23,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// A scriptCase is an entry of testdata/scripts.yaml. Its default request is GET
-// /.
+// A scriptCase is a Lua script from testdata/scripts.yaml with the requests to
+// run it on. The default request is GET /.
 type scriptCase struct {
 	Name     string   `json:"name"`
 	Script   string   `json:"script"`

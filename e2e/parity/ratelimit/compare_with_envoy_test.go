@@ -53,7 +53,8 @@ type caseFile struct {
 	Cases     []rateLimitCase       `json:"cases"`
 }
 
-// A rateLimitServer is the rate limit service of one side.
+// A rateLimitServer is a fake global rate limit service for one of the two
+// compared proxies. It records the requests that it receives.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	responses map[string]jsonObject

@@ -32,8 +32,9 @@ var _ = gzip.Name // registers gzip for the gRPC collector
 // connection. It is ignored, because it is unpredictable which requests do so.
 const connectEvent = "connect"
 
-// A span is a protocol-independent form of a span that a collector received.
-// The two sides must agree on its properties and tags.
+// A span is a trace span that a collector received, in a form that is the same
+// for Zipkin and OTLP. Envoy and gowaypoint must produce the same properties
+// and tags.
 type span struct {
 	traceID, id, parentID string
 	properties            map[string]string // name, kind, status, service, resource attributes

@@ -24,7 +24,7 @@ import (
 var printDifferences = flag.Bool("differences", false,
 	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
-// A requestCase is an entry of testdata/requests.txt.
+// A requestCase is a named HTTP request from testdata/requests.txt.
 type requestCase struct {
 	name, method, path string
 	headers            [][2]string
@@ -181,9 +181,9 @@ func sendAllRequests(
 	}
 }
 
-// observedValues returns everything that the named request caused, as
-// normalized values keyed by description. It includes the headers that the
-// backend and the client received, and the spans.
+// observedValues returns the effects of the named request: the headers that the
+// backend and the client received, and the spans. The values are normalized for
+// comparison, and each key describes its value.
 func observedValues(
 	s *sidebyside.Side, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
@@ -243,10 +243,10 @@ var (
 	hexIDPattern = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
 )
 
-// idPlaceholders returns a replacer for the trace, span and request IDs in
-// values that a proxy generated, so that the two proxies' values can be
-// compared. Each placeholder names the ID's role and length. IDs that occur in
-// the string named given are not replaced.
+// idPlaceholders returns a replacer that masks the trace, span and request IDs
+// that a proxy generated, so that the two proxies' values can be compared. Each
+// placeholder names the ID's role and length. IDs that occur in sentValues are
+// not masked.
 func idPlaceholders(values map[string]string, sentValues string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}

@@ -63,10 +63,10 @@ the input is not enough to decide.`,
 	return c
 }
 
-// checkVariants evaluates the request against each variant (overlay or
-// environment) of the input. It prints a single result if all variants agree,
-// and one result per variant otherwise. The exit code is that of the variants
-// if they all have the same one, and exitError otherwise.
+// checkVariants evaluates the request against each variant of the manifests,
+// such as a kustomize overlay or an environment. It prints a single result if
+// all variants agree, and one result per variant otherwise. If the variants
+// have different exit codes, the command exits with exitError.
 func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.InputVariant) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
@@ -169,8 +169,9 @@ func writeCheckResult(w io.Writer, r *checkResult) {
 	}
 }
 
-// writePossibleDecisions writes the condition and the decision of each possible
-// outcome of a DEPENDS result.
+// writePossibleDecisions prints each decision that is possible when the input
+// is not enough to choose between ALLOW and DENY, with the condition under
+// which it applies.
 func writePossibleDecisions(w io.Writer, r *checkResult) {
 	for i := range r.PossibleDecisions {
 		p := &r.PossibleDecisions[i]

@@ -75,8 +75,9 @@ type proxyInfo struct {
 	Client string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
-// A possibleDecision is the decision in one of several cases that the input
-// leaves open.
+// A possibleDecision is an authorization decision that applies only under a
+// stated condition. It is used when the manifests are not enough to determine
+// whether that condition is true.
 type possibleDecision struct {
 	Condition   string        `json:"when"` // the case in which Decision applies
 	Decision    string        `json:"verdict"`
@@ -160,9 +161,9 @@ type requestInfo struct {
 	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// A policyStageResult is the result of one evaluation stage, which covers the
-// policies of one action. Stages are listed in the order in which a waypoint
-// evaluates them.
+// A policyStageResult is the result of evaluating all policies that have one
+// action, such as DENY or ALLOW. Results are listed in the order in which a
+// waypoint evaluates the actions.
 type policyStageResult struct {
 	Action   string       `json:"action"`
 	Provider string       `json:"provider,omitempty"`
@@ -234,8 +235,8 @@ func (s *evalContext) newPolicyRef(name string, source authz.Source, action stri
 	return p
 }
 
-// ruleCountAttribute is the pseudo-attribute that is reported as not matching
-// for a policy without rules.
+// ruleCountAttribute is a placeholder attribute name. It is reported as the
+// reason for a mismatch when a policy has no rules.
 const ruleCountAttribute = "the number of rules"
 
 // noRulesMessage is the text output for a matchReason whose attribute is
@@ -248,9 +249,9 @@ func (p *ruleResult) allowsNothing() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountAttribute
 }
 
-// convertMatchReasons converts RBAC match reasons to AuthorizationPolicy terms.
-// To each reason it adds the fields of the policy rule that the reason
-// originates from.
+// convertMatchReasons rewrites the reasons why RBAC conditions did or did not
+// match in the terms of an AuthorizationPolicy. It adds to each reason the
+// policy fields that define the condition.
 func (s *evalContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
 	var out []matchReason
 	for _, r := range list {

@@ -107,8 +107,9 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 	return skipped.exitErr()
 }
 
-// A convertedChain holds the Envoy filters for one target. Its JSON form is
-// also accepted as input.
+// A convertedChain holds the Envoy filters that "waypoint authz convert"
+// generates for one policy target, such as a Service. The command also accepts
+// its JSON form as input.
 type convertedChain struct {
 	// Name is the name of the target. It becomes the filter chain's name when
 	// the output is read back as input.
@@ -124,9 +125,9 @@ type convertedChain struct {
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
 
-// convertToFilters returns the filters of every Envoy on the path to each
-// target. These are the target's waypoint, and the sidecars and gateways that
-// enforce policies with a pod selector.
+// convertToFilters translates the policies in set to Envoy filters. For each
+// selected Service or workload, it returns the filters of its waypoint, and of
+// the sidecars and gateways that enforce policies with a pod selector.
 func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}

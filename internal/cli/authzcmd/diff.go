@@ -97,8 +97,9 @@ invalid or a change could not be compared.`,
 	return c
 }
 
-// A targetDiff holds the decision changes for a group of targets that have the
-// same policies.
+// A targetDiff holds the authorization decisions that differ between the old
+// and the new policies, for a group of Services or workloads to which the same
+// policies apply.
 type targetDiff struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
@@ -143,9 +144,10 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	return r.compareVariants(cmd, r.pairVariants(cmd, sides))
 }
 
-// buildMatchingOverlays ensures that a kustomize overlay that patches policies
-// in one input is also built in the other input. This makes an added or removed
-// patch show up as a change.
+// buildMatchingOverlays makes both inputs of the diff include the same
+// kustomize overlays. If an overlay patches policies in only one input, it is
+// built in the other input too. An added or removed patch then shows up as a
+// change.
 func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.InputVariant) error {
 	for i, side := range *sides {
 		for _, v := range side {
@@ -181,9 +183,10 @@ type variantPair struct {
 	manifestSets [2]*manifest.Set
 }
 
-// pairVariants matches the variants of the two inputs by their relative
-// directories. If one input has a single variant, that variant is paired with
-// every variant of the other input.
+// pairVariants pairs each variant (overlay or environment) of the old input
+// with the variant of the new input that has the same relative directory. If
+// one input has a single variant, that variant is paired with every variant of
+// the other input.
 func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.InputVariant) []variantPair {
 	relativeDir := func(i int, v manifest.InputVariant) string {
 		if rest, err := filepath.Rel(r.inputNames[i], v.Dir); err == nil && v.Dir != "" {
@@ -215,15 +218,16 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.InputVari
 	return out
 }
 
-// A variantReport is the output of diff for one or more variants that have the
-// same changes.
+// A variantReport is the output of "waypoint authz diff" for one or more
+// overlays or environments that have the same decision changes.
 type variantReport struct {
 	variantDirs     []string
 	changeKey, text string
 	exitCode        int
 }
 
-// compareVariants compares each pair and prints the reports. Variants with
+// compareVariants compares the old and the new policies of each overlay or
+// environment in pairs, and prints the decision changes. Variants with
 // identical changes are reported together. Variants without changes are omitted
 // unless no variant has any.
 func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error {
@@ -321,10 +325,10 @@ func hasChanges(found []*targetDiff) bool {
 	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
 }
 
-// skippedChanges returns the unevaluated input files that differ between the
-// old and the new input. It also returns unchanged unevaluated files that apply
-// to the same target as an edited policy, because they can hide the effect of
-// the edit.
+// relevantSkippedFiles returns the input files that could not be evaluated and
+// that may affect the diff. These are the files that differ between the old and
+// the new input. Unchanged files are included if they apply to the same target
+// as an edited policy, because they can hide the effect of the edit.
 func (r *diffRun) relevantSkippedFiles(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
@@ -461,8 +465,9 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// A targetComparisonKey is the result of [policydiff.ComparisonKey] for one
-// target and protocol.
+// A targetComparisonKey summarizes the policies of one Service or workload for
+// one protocol. Targets with the same key have the same decision changes, so
+// they are compared only once. See [policydiff.ComparisonKey].
 type targetComparisonKey struct {
 	target, key      string
 	isTCP, unchanged bool
@@ -535,8 +540,9 @@ func (r *diffRun) protocolsToCompare(name string) []bool {
 	return []bool{false}
 }
 
-// comparisonSides returns the arguments of [policydiff.Compare] for the named
-// target.
+// comparisonSides returns the old and the new configuration of the named
+// Service or workload, and the options for comparing them with
+// [policydiff.Compare].
 func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.ComparisonSide, o policydiff.Options) {
 	o.MaxRequests, o.ExtraClients = r.maxRequestsPerTarget, r.extraClientIdentities
 	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {

@@ -70,9 +70,9 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 	}
 }
 
-// notComparedNotes returns a message for each change that the comparison cannot
-// reflect. These are targets and files that were not evaluated, policies that
-// apply to no compared target, and RequestAuthentications.
+// notComparedNotes returns a message for each part of the input whose effect
+// the diff does not show. These are targets and files that were not evaluated,
+// policies that apply to no compared target, and RequestAuthentications.
 func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 	compared := map[string]bool{}
 	for _, d := range found {

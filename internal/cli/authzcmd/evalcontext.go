@@ -15,9 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// An evalContext holds the configuration that a request is evaluated against at
-// one proxy. That is either the compiled policies of a target or a filter chain
-// from a config_dump.
+// An evalContext holds the authorization configuration of one proxy, against
+// which a request is evaluated. The configuration is either compiled from
+// AuthorizationPolicies or read from a filter chain in an Envoy config_dump.
 type evalContext struct {
 	manifests  *manifest.Set
 	authzChain authz.Chain

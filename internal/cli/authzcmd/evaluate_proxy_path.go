@@ -40,9 +40,9 @@ type proxyPathDecision struct {
 
 func (o *proxyPathDecision) decidingProxy() *proxyDecision { return o.proxies[o.deciderIndex] }
 
-// evaluateProxyPaths evaluates the request with proxypath.Evaluator, like the
-// other subcommands. It returns the merged result and the decision of each
-// proxy on each possible path.
+// evaluateProxyPaths evaluates the request on each sequence of proxies that it
+// may pass through. It returns the overall result and the decision of each
+// proxy in each sequence.
 func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
 	pods, err := q.podMode()
 	if err != nil {
@@ -99,12 +99,13 @@ func (q *checkRun) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPa
 	return mergeDecisions(all, decision == proxypath.DependsOnPath), all, nil
 }
 
-// gatewayRewriteNotes returns a note for each gateway route to destination that
-// rewrites the request's path or host. Each note states the decision for the
-// rewritten request.
+// gatewayRewriteNotes returns a note for each gateway route to the given
+// destination that rewrites the request's path or host. Each note states the
+// authorization decision for the rewritten request.
 //
-// It returns no notes if the user specified a client. That client either is not
-// such a gateway, or its requests have already been rewritten.
+// It returns no notes if the user specified the client. Either that client is
+// not such a gateway, or the request that the user described has already been
+// rewritten.
 func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.ClientIdentity != "" || q.Query.TCP {
 		return nil, nil
@@ -129,9 +130,9 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 	return out, nil
 }
 
-// newProxyDecision compiles the policies of proxy p and collects the
-// information needed to describe its decision. For the first proxy it compiles
-// all policies in the input, so that all errors are reported.
+// newProxyDecision compiles the policies of proxy p and returns a proxyDecision
+// that is ready for evaluation. If first is true, it compiles all policies in
+// the input, so that all errors are reported.
 func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{checkAtProxy: *q, proxy: p}
 	s := &evalContext{
@@ -238,9 +239,9 @@ func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, err
 	return a, err
 }
 
-// representativeProxyPath returns the most informative of several paths that
-// have the same decision. That is the first path whose deciding proxy has
-// policies, or else the first path.
+// representativeProxyPath chooses which of several request paths with the same
+// decision to show to the user. It returns the first path on which the deciding
+// proxy has policies, or else the first path.
 func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 	for i := range all {
 		if len(all[i].decidingProxy().checkAtProxy.evalCtx.authzChain) > 0 {

@@ -45,15 +45,16 @@ func (q *checkRun) register(c *cobra.Command) {
 			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
 
-// By default, the explanation of an action with more than maxRulesShownInFull
-// rules shows only the defaultNearestRules closest ones.
+// These limits shorten the output of "waypoint authz explain". If an action
+// such as ALLOW has more than maxRulesShownInFull rules, only the
+// defaultNearestRules rules that come closest to matching are shown by default.
 const (
 	maxRulesShownInFull = 20 // about two screens
 	defaultNearestRules = 5
 )
 
-// rulesToExplain returns the maximum number of rules to explain for each
-// action.
+// rulesToExplain returns the maximum number of policy rules that "waypoint
+// authz explain" shows for each action, such as ALLOW or DENY.
 func (q *checkRun) rulesToExplain() int {
 	maxRules := 0
 	for i := range q.evalCtx.authzChain {
@@ -65,8 +66,9 @@ func (q *checkRun) rulesToExplain() int {
 	return q.nearestRuleCount
 }
 
-// evaluate loads the input and evaluates the request. It returns the merged
-// result and the decision for each path that the request may take.
+// evaluate loads the manifests and evaluates the request against their
+// policies. It returns the overall result, and a decision for each sequence of
+// proxies that the request may pass through.
 func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
@@ -448,9 +450,9 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 	return []string{text}
 }
 
-// otherTargetExamples returns a phrase that lists other targets of the input's
-// policies, to help a user who mistyped the target. It returns "" if there are
-// none.
+// otherTargetExamples returns a phrase that lists other resources to which the
+// loaded policies apply, as a hint for a user who mistyped --for. It returns ""
+// if there are none.
 func (s *evalContext) otherTargetExamples() string {
 	var names []string
 	for _, o := range s.manifests.CandidateTargets() {

@@ -92,9 +92,9 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 	return nil
 }
 
-// explainStages evaluates the request at the receiver's proxy and sets Stages
-// to the result of each policy action, such as DENY and ALLOW. It does nothing
-// if the request is rejected before policies are evaluated.
+// explainPolicyActions evaluates the request at this proxy and stores the
+// result of each policy action, such as DENY and ALLOW, in the Stages field. It
+// does nothing if the request is rejected before policies are evaluated.
 func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
@@ -126,8 +126,9 @@ func (o *proxyPathDecision) proxyResults() []proxyResult {
 	return out
 }
 
-// stageResults returns the results of filter i of the chain: first that of its
-// shadow rules and then that of its enforced rules, where present.
+// stageResults returns the rule-by-rule results for the RBAC filter at index i
+// of the filter chain. The result for the filter's shadow rules precedes the
+// result for its enforced rules. Either may be absent.
 func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []policyStageResult {
 	in := &x.Stages[i]
 	var out []policyStageResult

@@ -85,8 +85,8 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 	return all[0].Set, nil
 }
 
-// loadVariants reads the input and returns one set of resources for each
-// variant (overlay or environment).
+// loadVariants reads the manifest files and returns one set of Kubernetes
+// resources for each kustomize overlay or environment that they contain.
 func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.InputVariant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
@@ -144,8 +144,9 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadAndCheckExcludes is like loadManifests, but also returns an error if an
-// --exclude pattern matched nothing. Commands that have a single input use it.
+// loadAndCheckExcludes reads the manifests that the flags select, and returns
+// an error if an --exclude pattern matched no file. It is for commands that
+// read only one set of manifests.
 func (in *inputFlags) loadAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
@@ -165,8 +166,9 @@ func (in *inputFlags) checkExcludesMatched() error {
 	return nil
 }
 
-// annotateLoadError adds the number of errors to err if there are several. If
-// the input includes a directory, it may also add a hint about --exclude.
+// annotateLoadError adds context to an error from loading manifests. It adds
+// the error count if there are several errors. If a directory was read, it may
+// also add a hint about --exclude.
 func (in *inputFlags) annotateLoadError(err error) error {
 	var all manifest.Errors
 	if errors.As(err, &all) && len(all) > 1 {
@@ -231,8 +233,8 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 	return nil
 }
 
-// resolveTarget finds the selected target in set and prints a note for each
-// assumption that it makes.
+// resolveTarget returns the Service or workload in set that the flags select.
+// It prints a note for each assumption that it makes.
 func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
 	t, err := set.ResolveTarget(c.TargetOptions)
 	for _, note := range t.Notes {

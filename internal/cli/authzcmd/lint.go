@@ -150,8 +150,8 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	return out, nil
 }
 
-// isSkippedPolicyFinding reports whether a finding is about policies that were
-// skipped.
+// isSkippedPolicyFinding reports whether the lint finding f is about policies
+// that could not be evaluated and were therefore skipped.
 func isSkippedPolicyFinding(f lint.Finding) bool {
 	return f.RuleID == lint.SkippedInputRuleID && f.Severity == lint.Error
 }

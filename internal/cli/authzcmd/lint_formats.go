@@ -126,7 +126,8 @@ func escapeSARIF(text string) string {
 		"}}").Replace(lint.EscapeControlChars(text))
 }
 
-// remedySentence returns the remedy of f with its first letter capitalized.
+// remedySentence returns the suggested fix for the lint finding f, with its
+// first letter capitalized.
 func remedySentence(f *lint.Finding) string {
 	text := f.Remedy()
 	return strings.ToUpper(text[:1]) + text[1:]

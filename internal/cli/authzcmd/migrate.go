@@ -165,8 +165,9 @@ type migrationStep struct {
 	Commands    []string `json:"commands"`
 }
 
-// migrationSteps returns the steps that apply plan. They are ordered so that no
-// step allows a request that the sidecars deny.
+// migrationSteps returns the steps that carry out a migration from sidecars to
+// a waypoint. They are ordered so that a request that the sidecars deny is
+// never allowed during the migration.
 func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep) {
 	kubectl := func(args ...string) string {
 		for i, arg := range args {

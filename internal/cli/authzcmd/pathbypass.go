@@ -40,9 +40,10 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warnIfReinterpretedDenied adds a warning to out if the policies deny r, which
-// is the request with its path interpreted differently. It reports whether it
-// added the warning.
+// warnIfReinterpretedDenied adds a path bypass warning to out if the policies
+// deny r. The request r is a copy of the user's request, with the path
+// normalized as a backend might normalize it. The result reports whether a
+// warning was added.
 func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.evalCtx.authzChain.Decide(r)
 	if d.Allowed {
@@ -57,8 +58,8 @@ func (q *checkRun) warnIfReinterpretedDenied(out *checkResult, r *authz.Request,
 	return true
 }
 
-// lenientPath returns the request target as the most lenient backend would
-// interpret it: percent-decoded twice and without path parameters.
+// decodePathLeniently returns the request target as the most lenient backend
+// would interpret it: percent-decoded twice and without path parameters.
 func decodePathLeniently(target string) string {
 	path, query, _ := strings.Cut(target, "?")
 	for range 2 {

@@ -90,9 +90,9 @@ func (e *policyEnforcement) setPitfallLineNumbers(set *manifest.Set) {
 // as a mesh-wide policy.
 const maxListedEnforcers = 100
 
-// missingInputName describes o, a resource that is missing from the input. An
-// object without a name represents all workloads of its namespace or of the
-// mesh.
+// missingInputName returns a description of the Kubernetes resource o for
+// messages about resources that are missing from the manifests. An object
+// without a name represents all workloads of its namespace or of the mesh.
 func missingInputName(o istio.Object) string {
 	switch {
 	case o.Name == "" && o.Namespace == "":
@@ -103,8 +103,9 @@ func missingInputName(o istio.Object) string {
 	return o.String()
 }
 
-// writeEnforcement writes where each policy is enforced. It omits policies that
-// are unrelated to the target and have no pitfalls.
+// writeEnforcement prints the proxies that enforce each policy. It omits
+// policies that are unrelated to the request's destination, unless they are
+// probably misconfigured.
 func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 	others := map[string]bool{}
 	for _, n := range r.NotEnforced {
@@ -156,8 +157,9 @@ type unknownEnforcementGroups struct {
 	policiesByReason map[string][]string
 }
 
-// addIfUnknown adds e to q if e has missing input and neither enforcers nor
-// pitfalls. It reports whether e was added.
+// addIfUnknown adds the policy e to the groups if missing manifests are the
+// only thing to report about it: it has no known enforcing proxy and no likely
+// misconfiguration. It reports whether the policy was added.
 func (q *unknownEnforcementGroups) addIfUnknown(e *policyEnforcement) bool {
 	if len(e.Enforcers) > 0 || len(e.Pitfalls) > 0 || len(e.MissingInput) == 0 {
 		return false
@@ -173,8 +175,9 @@ func (q *unknownEnforcementGroups) addIfUnknown(e *policyEnforcement) bool {
 	return true
 }
 
-// write writes one line for each kind of missing input, naming a few of the
-// affected policies.
+// write prints one line for each resource that is missing from the manifests.
+// Each line names a few of the policies whose enforcing proxies cannot be
+// determined without that resource.
 func (q *unknownEnforcementGroups) write(w io.Writer, title string) {
 	for _, cause := range q.reasons {
 		names := q.policiesByReason[cause]

@@ -112,8 +112,9 @@ func readCredential(name string) ([]byte, error) {
 	return text, err
 }
 
-// writeWindowWarnings writes the reasons why the calls observed in window may
-// be incomplete: warnings from Prometheus and gaps in the metrics.
+// writeWindowWarnings prints the reasons why the traffic that Prometheus
+// recorded during the given period may be incomplete: query warnings and gaps
+// in the metrics.
 func writeWindowWarnings(w io.Writer, window traffic.ObservationWindow) {
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)

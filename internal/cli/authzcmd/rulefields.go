@@ -113,9 +113,9 @@ func conditionAttributes(key string) []string {
 	return nil
 }
 
-// fieldsForReason returns the paths of the fields of rule r that match on the
-// given request attribute. If some of those fields have a value that appears in
-// the expected value wanted, it returns only those fields.
+// fieldsForReason returns the paths, such as to[0].operation.methods, of the
+// fields in rule r that test the given request attribute. If some of those
+// fields have a value that occurs in expectedValue, it returns only those.
 func fieldsForReason(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {

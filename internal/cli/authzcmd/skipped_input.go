@@ -29,9 +29,9 @@ type skippedFile struct {
 // code 2 if one of the files could affect the result.
 type skippedInput []skippedFile
 
-// skippedInputFor returns the skipped files of set and marks those that could
-// affect a result about the given targets. Without targets, the result is taken
-// to be about all policies.
+// skippedInputFor returns the manifest files in set that could not be
+// evaluated. It marks the files that could affect decisions for the given
+// targets, or for any policy if no target is given.
 func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	var out skippedInput
 	for i := range set.SkippedInputs {
@@ -43,9 +43,9 @@ func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	return out
 }
 
-// skippedInputForMesh is like skippedInputFor, but for a result that also
-// depends on which proxies serve each Service, such as generated policies. The
-// set may be nil.
+// skippedInputForMesh returns the manifest files in set that could not be
+// evaluated. It marks the files that could affect any policy, or that could
+// change which proxies serve a Service. The set may be nil.
 func skippedInputForMesh(set *manifest.Set) skippedInput {
 	if set == nil {
 		return skippedInput{}
@@ -121,9 +121,10 @@ func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.Skipped
 	}
 }
 
-// accountForSkippedInput turns the decision into DEPENDS if skipped input could
-// change it. Additional policies cannot override a matching DENY policy, and
-// additional DENY policies cannot override any denial.
+// accountForSkippedInput changes the decision to DEPENDS if a manifest file
+// that could not be evaluated might reverse it. Additional policies cannot
+// override a matching DENY policy, and additional DENY policies cannot override
+// any denial.
 func (r *checkResult) accountForSkippedInput(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.Policy != nil && r.Policy.Action == "DENY"

@@ -20,10 +20,9 @@ import (
 )
 
 // TestAllSubcommandsAgreeOnDecision verifies, for random meshes and requests,
-// that all ways of evaluating a request agree with check. It compares a case of
-// "authz test", a replay of the request's log line, a diff against the mesh
-// without its last policy, the library, and a Go program that enforces the
-// policies itself.
+// that every way of evaluating a request gives the same decision as "authz
+// check". It covers "authz test", "authz replay", "authz diff", the library,
+// and a Go program that enforces the policies itself.
 func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	dir := t.TempDir()
 	counts := map[string]int{}
@@ -110,10 +109,10 @@ func (m *consistencyCase) verifyLibrary() {
 	}
 }
 
-// verifyPolicyFile verifies that a Go program that enforces the same policies
-// with package policyfile, in place of the Service's pods, makes the same
-// decision as check. It applies only if the pods have sidecars and no waypoint,
-// and reports whether it applied.
+// verifyPolicyFile verifies that package policyfile, which lets a Go server
+// enforce policies itself, makes the same decision as "authz check". The
+// comparison is possible only if the Service's pods have sidecars and no
+// waypoint. The result reports whether it was possible.
 func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
 	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" ||
@@ -190,10 +189,10 @@ func (m *consistencyCase) verifyTestCommand() {
 	}
 }
 
-// verifyReplay replays the log line that a proxy would write for the request,
-// and reports whether the case could be replayed. A log has no tokens and less
-// information than check, so replay may leave the request undecided, but it
-// must never reverse the decision.
+// verifyReplay runs "authz replay" on the access log line that a proxy would
+// write for the request, and reports whether the case could be replayed. A log
+// line lacks tokens and other details, so the decision may be unknown. It must
+// never be the opposite of the decision of "authz check".
 func (m *consistencyCase) verifyReplay() bool {
 	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
 	if !ok || m.request.Claims != nil {
@@ -231,10 +230,10 @@ func (m *consistencyCase) verifyReplay() bool {
 	return true
 }
 
-// verifyDiff diffs the mesh against itself without its last policy, and reports
-// whether the case could be compared. If check's decision differs between the
-// two, diff must find a change, and check must confirm every change that diff
-// finds.
+// verifyDiff runs "authz diff" on the mesh with and without its last policy,
+// and reports whether the case could be compared. If "authz check" decides
+// differently for the two meshes, the diff must list a change. "authz check"
+// must also confirm every listed change.
 func (m *consistencyCase) verifyDiff() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// isForOtherTarget reports whether cause, the explanation in an
-// [istio.Skipped], means that the policy is simply for another target. Such
-// policies are not worth a note.
+// isForOtherTarget reports whether a policy was skipped only because it targets
+// a different resource. The argument cause is the explanation from
+// [istio.Skipped]. The output has no note for such a policy.
 func isForOtherTarget(cause string) bool {
 	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
@@ -22,9 +22,9 @@ func isForOtherTarget(cause string) bool {
 const otherTargetsReason = "targets other resources"
 
 // unappliedPolicies returns the policies, and parts of policies, that no proxy
-// on any of the paths applies. If a waypoint leaves a policy to the pods' own
-// proxies and those do not apply it either, the policy is reported as targeting
-// other resources.
+// enforces on any path that the request may take. A policy that neither the
+// waypoint nor the pods' own proxies enforce is reported as targeting other
+// resources.
 func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
@@ -51,9 +51,9 @@ func unappliedPolicies(all []proxyPathDecision) []istio.Skipped {
 	return out
 }
 
-// appliesAtOtherProxy reports whether a policy that one proxy skips entirely is
-// applied by another proxy on any of the request's paths. The argument k is the
-// skipped policy, and s is the context of the proxy that skips it.
+// appliesAtOtherProxy reports whether the policy k, which the proxy described
+// by s skips entirely, is enforced by another proxy on any path that the
+// request may take.
 func appliesAtOtherProxy(all []proxyPathDecision, s *evalContext, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {

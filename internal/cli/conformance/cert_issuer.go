@@ -26,8 +26,8 @@ import (
 // any test run.
 const certLifetime = time.Hour
 
-// A FileIssuer is an [Issuer] that signs certificates with a CA certificate and
-// key loaded from files. It is meant for lab and test meshes.
+// A FileIssuer is a [CertIssuer] that signs certificates with a CA certificate
+// and key loaded from files. It is meant for test meshes.
 type FileIssuer struct {
 	ca   tls.Certificate
 	pool *x509.CertPool
@@ -73,9 +73,9 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 	return tls.Certificate{Certificate: append([][]byte{der}, f.ca.Certificate...), PrivateKey: key}, nil
 }
 
-// An IstiodIssuer is an [Issuer] that obtains certificates from istiod in the
-// same way as the mesh's pods. A service account's token is sufficient to
-// obtain a certificate for its identity.
+// An IstiodIssuer is a [CertIssuer] that requests workload certificates from
+// istiod's CA. It authenticates with a token of the service account whose
+// identity it requests.
 type IstiodIssuer struct {
 	Address    string // host:port of istiod, usually port 15012
 	ServerName string // default istiod.istio-system.svc

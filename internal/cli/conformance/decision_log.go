@@ -64,9 +64,9 @@ func WatchDecisions(ctx context.Context, address string) (*DecisionLog, error) {
 	return d, nil
 }
 
-// connectionKey returns the key for a non-HTTP connection, which has no request
-// ID. The key consists of the attributes that the decision depends on: the
-// client, the Service (given by its host name) and the port.
+// connectionKey returns the key under which a [DecisionLog] stores the decision
+// for a TCP connection, which has no request ID. The key consists of the
+// client's identity, the Service's host name and the port.
 func connectionKey(client, host string, port uint16) string {
 	labels := strings.SplitN(host, ".", 3) // name, namespace and cluster domain
 	return fmt.Sprint(client, " ", labels[:min(2, len(labels))], " ", port)
@@ -87,8 +87,9 @@ func requestKey(r *Request) string {
 // reported.
 const tapReportTimeout = 3 * time.Second
 
-// waitForReports waits until the waypoint has reported every request whose
-// result could change as a consequence, or until tapReportTimeout has passed.
+// waitForReports waits for the waypoint's /tap stream to report which policy
+// decided each test request. It waits only for requests whose result could
+// change as a consequence, and at most for tapReportTimeout.
 func (d *DecisionLog) waitForReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
@@ -107,9 +108,10 @@ func (d *DecisionLog) lookup(r *Request) *tap.Request {
 	return d.requestsByKey[requestKey(r)]
 }
 
-// UpdateResults corrects results using the waypoint's reports. A result becomes
-// [Differs] if the wrong policy made the decision. A reset connection is
-// treated as denied if the waypoint reports a denial.
+// UpdateResults corrects the test results using the decisions that the waypoint
+// reported on /tap. A result becomes [Differs] if the wrong policy made the
+// decision. A reset connection is treated as denied if the waypoint reported a
+// denial.
 //
 // UpdateResults waits up to three seconds for the reports. The waypoint reports
 // at most 100 requests per second, and results without a report are left

@@ -14,6 +14,6 @@
 //
 // The package works with any waypoint that istiod configures, because it only
 // inspects responses and recognizes Envoy's response to a denied request. A
-// non-HTTP connection has no response; tcp.go describes how a denial is
+// non-HTTP connection has no response; tcp_probes.go describes how a denial is
 // detected there.
 package conformance

@@ -47,8 +47,8 @@ type CertIssuer interface {
 // client identity. Requests from that client are not sent.
 var ErrIdentityUnavailable = errors.New("cannot obtain a client certificate")
 
-// A Client sends requests through a waypoint in the same way as the ztunnel on
-// the client's node.
+// A Client sends test requests to a waypoint over HBONE. It uses a separate
+// mTLS connection for each client identity, as ztunnel does.
 type Client struct {
 	Waypoint string // host:port of the waypoint's HBONE port
 	// WaypointIdentity is the identity that the waypoint's certificate must

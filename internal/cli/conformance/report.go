@@ -97,8 +97,8 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// planWithUntriedOmitted returns a plan whose omissions are those of p plus the
-// results with the outcome [NotTried].
+// planWithUntriedOmitted returns a plan that lists all requests that were not
+// tested: the omissions of p, and the results with the outcome [NotTried].
 func planWithUntriedOmitted(p *Plan, results []Result) *Plan {
 	all := &Plan{Omissions: slices.Clone(p.Omissions)}
 	for i := range results {

@@ -52,10 +52,10 @@ type Options struct {
 	OnlyRequestID string
 }
 
-// DefaultRequestsPerService is the default maximum number of requests per
-// Service, which takes some seconds at the default rate. Requests that are
-// decided for distinct reasons are selected first, so those beyond the limit
-// only repeat them.
+// DefaultRequestsPerService is the default maximum number of test requests per
+// Service, which take some seconds at the default rate. Requests that test
+// different policy rules or conditions are selected first, so the omitted ones
+// only repeat those tests.
 const DefaultRequestsPerService = 200
 
 const hbonePort = 15008
@@ -294,8 +294,8 @@ func (p *Plan) generateRequests(
 	return candidates, nil
 }
 
-// defaultPath returns the path to use when no policy constrains the path. It
-// prefers a path that the options permit.
+// defaultPath returns the URL path for test requests when no policy constrains
+// the path. It prefers a path to which the user has permitted requests.
 func (j *servicePlanner) defaultPath() string {
 	if len(j.opts.Paths) == 0 {
 		return "/"
@@ -303,8 +303,8 @@ func (j *servicePlanner) defaultPath() string {
 	return strings.TrimSuffix(j.opts.Paths[0], "*")
 }
 
-// omitReason returns the reason why q cannot be tested or must not be sent. It
-// returns "" if q can be sent.
+// omitReason returns the reason why the test request q cannot be tested or must
+// not be sent. It returns "" if the request can be sent.
 func (j *servicePlanner) omitReason(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
@@ -328,8 +328,8 @@ func (j *servicePlanner) omitReason(q *query.Query) string {
 	return ""
 }
 
-// isPermitted reports whether the options permit sending q, regardless of the
-// expected decision.
+// isPermitted reports whether the user's [Options] permit sending the test
+// request q to the application, whether or not the policies allow it.
 func (j *servicePlanner) isPermitted(q *query.Query) bool {
 	if j.opts.SendAll || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
@@ -349,8 +349,9 @@ func (j *servicePlanner) isPermitted(q *query.Query) bool {
 	})
 }
 
-// A candidateRequest is a request together with a key that identifies the
-// reason for its decision.
+// A candidateRequest is a generated test request that may be selected for the
+// plan. Its key is the same for all requests that are allowed or denied for the
+// same reason.
 type candidateRequest struct {
 	Request
 	decisionKey string
@@ -381,10 +382,10 @@ func (j *servicePlanner) computeExpectedDecision(q query.Query) (d candidateRequ
 	return d, ""
 }
 
-// useExistingAccount replaces the client of d with an existing service account
-// if the generated one does not exist, provided that the request is still
-// decided for the same reason. If no such account is found, it returns a reason
-// to omit the request.
+// useExistingAccount makes the test request d use a service account that exists
+// in the cluster. It replaces a generated client identity only with one that is
+// allowed or denied for the same reason. If there is no such account, it
+// returns a reason to omit the request.
 func (j *servicePlanner) useExistingAccount(d candidateRequest) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
 	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {

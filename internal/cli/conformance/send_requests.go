@@ -83,8 +83,8 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	return all, nil
 }
 
-// recordOutcome marks r as failed if err is not nil. Otherwise it calls
-// setOutcome.
+// recordOutcome marks the test result r as [Failed] if err is not nil.
+// Otherwise it calls the function setOutcome, which must set the outcome.
 func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {
 		r.Outcome, r.Explanation = Failed, err.Error()

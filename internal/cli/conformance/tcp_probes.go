@@ -91,8 +91,9 @@ func isRemoteReset(err error) bool {
 	return errors.As(err, &r) && r.Remote
 }
 
-// recordConnOutcome sets the outcome of r from how its connection ended. A
-// reset is only noted here, and classifyResets decides it later.
+// recordConnOutcome sets the outcome of a TCP test from whether its connection
+// stayed open, was closed or was reset. For a reset, it only sets a flag, and
+// classifyResets sets the outcome later.
 func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
 	case f == connWasReset:

@@ -46,8 +46,9 @@ const (
 	maxQuerySteps = 36_000
 )
 
-// A CallHistory holds the calls and the scrape coverage that [ReadCallHistory]
-// found in Prometheus.
+// A CallHistory holds the calls between workloads that Prometheus recorded
+// during a period. It also records when Prometheus was scraping each proxy.
+// [ReadCallHistory] creates it.
 type CallHistory struct {
 	traffic.ObservationWindow
 	Calls []traffic.ObservedCall
@@ -80,7 +81,8 @@ type edgeCounts struct {
 	anyAllowed, anyDenied bool // whether such an outcome was recorded
 }
 
-// ReadCallHistory queries Prometheus for the calls to the namespaces.
+// ReadCallHistory queries Prometheus for the HTTP requests and TCP connections
+// that workloads in o.Namespaces received.
 func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*CallHistory, error) {
 	switch {
 	case o.Step < time.Second || o.Step%time.Second != 0:
@@ -178,8 +180,9 @@ const (
 	tcpClosedMetric = "istio_tcp_connections_closed_total"
 )
 
-// readStepRange runs queries for the steps in [from, to) and adds the results
-// to h. It records nothing unless every query succeeds, so it can be retried.
+// readStepRange runs the Prometheus range queries for the time steps with
+// indexes in [from, to), and adds the results to h. It records nothing unless
+// every query succeeds, so it can be retried.
 func (h *CallHistory) readStepRange(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string

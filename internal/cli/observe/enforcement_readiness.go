@@ -27,8 +27,9 @@ const (
 	Undetermined ReadinessStatus = "CANNOT TELL"
 )
 
-// A ReadinessResult is the readiness of one Service or ServiceEntry, or of a
-// workload that is called directly.
+// A ReadinessResult states whether the dry-run policies of one destination are
+// safe to enforce. The destination is a Service, a ServiceEntry, or a workload
+// that is called directly.
 type ReadinessResult struct {
 	Target string          `json:"for"`
 	Status ReadinessStatus `json:"status"`
@@ -38,7 +39,8 @@ type ReadinessResult struct {
 	Reasons            []NotReadyReason `json:"reasons"`
 }
 
-// A NotReadyReason explains why a Service is not ready.
+// A NotReadyReason explains why a Service's policies are not yet known to be
+// safe to enforce.
 type NotReadyReason struct {
 	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
 	// incomplete.
@@ -84,8 +86,8 @@ func NamespacesToQuery(set *manifest.Set) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// A callDestination collects the observed calls to one Service or workload, and
-// its result.
+// A callDestination holds the observed calls to one Service or workload, and
+// the result of checking whether its policies are safe to enforce.
 type callDestination struct {
 	*ReadinessResult
 	object istio.Object
@@ -104,8 +106,9 @@ func (s *callDestination) addReason(kind, format string, args ...any) {
 	}
 }
 
-// Run returns a result for every destination to which a policy applies, and the
-// names of the destinations that have no policy.
+// Run checks, for each Service or workload that has a policy, whether the calls
+// in h show that its policies are safe to enforce. It also returns the names of
+// the destinations that have no policy.
 func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprotected []string) {
 	set := c.Policies.Set
 	subjects := map[string]*callDestination{}
@@ -191,9 +194,9 @@ func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.P
 	return proxies, nil
 }
 
-// checkGaps adds a reason to s for the periods in which Prometheus has no
-// sample from an enforcing proxy. It returns the first step by which every such
-// proxy had been scraped.
+// checkGaps adds a [NotReadyReason] to the destination s if Prometheus is
+// missing samples from the proxies that enforce its policies. It returns the
+// index of the first time step by which all of those proxies had been scraped.
 func (c *ReadinessCheck) checkGaps(s *callDestination, h *CallHistory, enforcers []proxypath.Proxy) (firstScraped int) {
 	scraped := map[string]timeStepSet{}
 	for _, p := range enforcers {

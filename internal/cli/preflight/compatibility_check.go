@@ -179,9 +179,8 @@ var objectKindsByMessage = []struct{ message, kind string }{
 }
 
 // configuringObjects returns the Kubernetes objects that configure the xDS
-// field at path. These are the candidates in the argument named that have the
-// relevant kind. If there are none, it returns a description of the kind
-// instead.
+// field at path. It selects them from candidates by their kind. If no candidate
+// has the relevant kind, it returns a description of that kind instead.
 func configuringObjects(path string, candidates []string) []string {
 	for _, k := range objectKindsByMessage {
 		if !strings.HasPrefix(path, k.message) {

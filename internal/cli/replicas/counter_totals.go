@@ -61,7 +61,8 @@ func counterIncrease(before, now uint64) uint64 {
 	return now - before
 }
 
-// addIncrease adds the increase between two samples of one replica.
+// addIncrease adds to the totals the amount by which one replica's counters
+// grew between an earlier and a later /top response.
 func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
 	if t.baselineTaken {
 		t.addRoutes(before, now)
@@ -83,8 +84,9 @@ func (t *counterTotals) addIncrease(before, now *admin.TopSnapshot) {
 	maps.Copy(t.causes, now.CauseDescriptions)
 }
 
-// addFailures adds the increase in failure counts between two samples to the
-// map totals. The map keeps the latest example of each failure.
+// addFailures adds to the map totals the number of request failures that
+// occurred between an earlier and a later reading. The map keeps the latest
+// example of each kind of failure.
 func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
 	previous := map[failureKey]uint64{}
 	for i := range before {

@@ -18,11 +18,11 @@ type tapEvent struct {
 	err           error
 }
 
-// Tap merges the /tap streams of all current and future replicas. It calls the
-// function emit for each line, and the function report whenever the number of
-// covered replicas changes. Both are called from the calling goroutine. Tap
-// returns nil when ctx is canceled, and an error if emit fails or no replica
-// accepts the stream.
+// Tap merges the live request streams (/tap) of all current and future
+// replicas. It calls the function emit for each line. It calls the function
+// report whenever the number of replicas that are streaming changes. Both are
+// called from the calling goroutine. Tap returns nil when ctx is canceled, and
+// an error if emit fails or no replica accepts the stream.
 func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLine) error,
 	report func(*admin.ReplicaCoverage),
 ) error {

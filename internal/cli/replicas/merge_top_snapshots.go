@@ -36,8 +36,9 @@ func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 	return t
 }
 
-// mergeHealth adds a replica's state and problems to t. The waypoint is live if
-// any replica is, and connected to istiod only if all replicas are.
+// mergeHealth adds the state and the problems that the replica in the named pod
+// reported to the combined snapshot t. The waypoint is live if any replica is,
+// and connected to istiod only if all replicas are.
 func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
 	if t.ServerState != "LIVE" {
 		t.ServerState, t.NotReadyReason = one.ServerState, one.NotReadyReason

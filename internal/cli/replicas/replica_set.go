@@ -25,7 +25,8 @@ const (
 	drainSampleInterval = 200 * time.Millisecond
 )
 
-// A Set is the changing set of a waypoint's pods. Its methods may be called
+// A Set tracks the pods of one waypoint as they start and stop, and keeps a
+// port forward to the admin port of each. Its methods may be called
 // concurrently.
 type Set struct {
 	kubectl            kubectl.Command
@@ -40,7 +41,8 @@ type Set struct {
 	changed    chan struct{} // closed and replaced when a replica changes
 }
 
-// A replica is one run of a pod's proxy container.
+// A replica is one running proxy process of the waypoint. A container restart
+// creates a new replica for the same pod.
 type replica struct {
 	name     string
 	sampleMu sync.Mutex // keeps samples in order
@@ -210,7 +212,8 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 	}
 }
 
-// connect forwards a replica's admin port until the tunnel fails.
+// forwardAdminPort runs kubectl port-forward to the admin port of replica r,
+// and returns when the port forward fails.
 func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
 	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.name, AdminPort)
 	if err != nil {
@@ -257,9 +260,9 @@ func (s *Set) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
 }
 
-// replicaCoverage describes which replicas are included in a merged result. The
-// results map has a nil error for each included replica. The caller must hold
-// s.mu.
+// replicaCoverage reports which of the waypoint's replicas contributed to a
+// combined response. The map results has a nil error for each replica that did.
+// The caller must hold s.mu.
 func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage {
 	c := &admin.ReplicaCoverage{}
 	for _, r := range s.sortedReplicas() {

@@ -230,11 +230,11 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 	}, err
 }
 
-// istiodRevision returns the revision label for the new Gateway:
-// o.IstiodRevision if set, or else the revision of the Services' current
-// waypoint, whose istiod would otherwise ignore the new Gateway. It returns ""
-// if there is neither. A revision label on the namespace already applies to
-// every Gateway in it.
+// istiodRevision returns the istio.io/rev label for the new Gateway, or "" if
+// it needs none. The value is o.IstiodRevision if that is set. Otherwise it is
+// the revision of the Services' current waypoint, because that istiod would
+// ignore a Gateway without the label. A revision label on the namespace already
+// applies to every Gateway in it.
 func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
@@ -249,11 +249,11 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 	return ""
 }
 
-// Canary returns the steps that send o.Percent percent of the connections to a
-// service account's Services through that account's waypoint, starting from any
-// current percentage. With 0 the waypoint gets no traffic, and with 100 it
-// becomes the Services' only waypoint. Percentages in between require Istio
-// 1.32; earlier versions ignore them.
+// Canary returns the steps that change how much traffic a service account's
+// waypoint receives. Afterward, o.Percent percent of the connections to the
+// account's Services go through that waypoint. With 0 the waypoint gets no
+// traffic, and with 100 it becomes the Services' only waypoint. Percentages in
+// between require Istio 1.32; earlier versions ignore them.
 func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {

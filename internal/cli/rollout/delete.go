@@ -106,9 +106,10 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	return steps, notes, nil
 }
 
-// unbindSteps returns the steps that remove the labels and annotations of o
-// that refer to the deleted waypoint. If the steps restore an earlier waypoint
-// label, the second result is that earlier waypoint.
+// unbindSteps returns the steps that stop the Kubernetes object o from using
+// the waypoint that is being deleted. They remove the labels and annotations
+// that refer to that waypoint. If they restore the waypoint that o used
+// earlier, the second result identifies it.
 func (f *NamespaceState) unbindSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {

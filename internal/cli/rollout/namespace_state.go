@@ -78,7 +78,8 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 	return f, nil
 }
 
-// addObjects appends each object to the list of f for its kind.
+// addObjects stores each Kubernetes object in the field of f that holds objects
+// of its kind, such as Pods or Services.
 func (f *NamespaceState) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
 		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.meshEntries,
@@ -129,10 +130,11 @@ type waypointRef struct{ namespace, name string }
 
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
-// labeledWaypoint returns the waypoint that the labels of o select, given the
-// keys of the name label and the namespace label. The second result reports
-// whether the name label is present. For the label value "none", it is true and
-// the waypoint is the zero value.
+// labeledWaypoint returns the waypoint that the labels of the object o select.
+// The arguments label and namespaceLabel are the keys of the labels that hold
+// the waypoint's name and namespace. The second result reports whether the
+// first label is present. If its value is "none", the returned waypoint is the
+// zero value.
 func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {

@@ -26,10 +26,11 @@ var meshEntryKinds = []string{"serviceentries.networking.istio.io", "workloadent
 // by label, so one can apply to the pods of a single waypoint.
 const networkPolicyKind = "networkpolicies.networking.k8s.io"
 
-// readExtensions reads the remaining resources that may apply to a single
-// waypoint. If one call for all kinds fails, it reads each kind separately,
-// because some may not be installed or readable. An error matters only if a
-// Service leaves a waypoint, so it is saved for retargetPolicies.
+// readExtensions reads the resources other than authorization policies that can
+// apply to a single waypoint, such as EnvoyFilters and WasmPlugins. If one
+// kubectl call for all kinds fails, it reads each kind separately, because some
+// may not be installed or readable. An error matters only if a Service leaves a
+// waypoint, so it is saved for retargetPolicies.
 func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
 	kinds := slices.Concat(extensionKinds, meshEntryKinds, []string{networkPolicyKind})
 	var all objectList
@@ -53,10 +54,10 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 	}
 }
 
-// retargetPolicies returns the steps that add newWaypoint as a target of every
-// policy and extension that targets a current waypoint of the given objects.
-// Such a resource applies only to the Gateways that it names, so the new
-// waypoint would otherwise allow requests that the old one denies.
+// retargetPolicies returns the steps that keep policies and extensions in
+// effect when the given objects move to newWaypoint. Each resource that targets
+// one of their current waypoints gets newWaypoint as an additional target.
+// Without that, the new waypoint would allow requests that the old one denies.
 //
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.

@@ -108,7 +108,8 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 	}
 }
 
-// checkWorkload checks the number, the state and the images of the pods.
+// checkWaypointPods adds checks of the number, the state and the container
+// images of the waypoint's pods to the report.
 func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
@@ -176,8 +177,8 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	}
 }
 
-// checkPolicies lists the policies and extensions that target the waypoint or
-// one of its Services.
+// checkPolicies adds a check to the report that lists the policies and
+// extensions that target the waypoint or one of its Services.
 func (r *StatusReport) checkPolicies(f *NamespaceState, services []string) {
 	for _, p := range slices.Concat(f.policies, f.extensions) {
 		for _, ref := range p.targetRefs() {

@@ -128,8 +128,8 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 	return err
 }
 
-// checkProxies adds the checks that are based on the state that each replica
-// reports.
+// checkProxies adds checks to the report that are based on the state that each
+// waypoint replica reports on its admin port.
 func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 	requests, reached := 0.0, 0
 	for _, p := range proxies {

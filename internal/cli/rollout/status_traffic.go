@@ -79,9 +79,9 @@ func (r *StatusReport) checkTraffic(f *NamespaceState) (names []string) {
 }
 
 // checkWaypointBinding checks that istiod has bound the Service or ServiceEntry
-// o to the waypoint being checked. The argument own is the primary waypoint of
-// o. It reports whether o is labeled to use the checked waypoint, as its
-// primary or as its canary.
+// o to the waypoint that the report is about. primaryWaypoint is the non-canary
+// waypoint of o. The result reports whether o is labeled to use the report's
+// waypoint, as its primary or as its canary.
 func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {

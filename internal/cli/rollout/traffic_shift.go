@@ -93,9 +93,10 @@ func (f *NamespaceState) awaitShiftSteps(s *kubeObject, newWaypoint, rest waypoi
 // canary waypoint.
 const canaryRejectedMessage = "Canary waypoint not attached"
 
-// fallbackWaypoint returns the waypoint that Service s uses apart from the one
-// being rolled out. That is its current waypoint, or its previous one if it has
-// fully moved to rolledOut. The result is the zero value if there is none.
+// fallbackWaypoint returns the waypoint that carries the connections of Service
+// s that do not go to the waypoint rolledOut. That is the Service's current
+// waypoint, or its previous one if the Service has fully moved to rolledOut.
+// The result is the zero value if there is none.
 func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
 	now := f.waypointOf(s)
 	if now != rolledOut {

@@ -98,9 +98,9 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// canaryVariants returns the configurations that a connection can encounter: s
-// itself and, if any Service has a canary, a copy in which each canary is the
-// primary waypoint. Policies must be enforced in both.
+// canaryVariants returns the cluster states in which policy enforcement must be
+// checked. The first is s itself. If any Service has a canary waypoint, the
+// second is a copy in which each canary is the Service's primary waypoint.
 func (s objectSet) canaryVariants() []objectSet {
 	shared := maps.Clone(s)
 	second := false

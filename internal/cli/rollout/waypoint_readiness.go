@@ -137,8 +137,8 @@ func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
 	}
 }
 
-// awaitFallbackStep returns a step that waits until the waypoint p has a ready
-// pod.
+// awaitFallbackStep returns a rollout step that waits until the waypoint p, to
+// which traffic is about to return, has at least one ready pod.
 func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return Step{
@@ -150,9 +150,9 @@ func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	}
 }
 
-// preliminaryKubectlCalls returns the kubectl calls that must precede kubectl
-// rollout status in a script. Without them, it could report on the previous
-// image.
+// preliminaryKubectlCalls returns the arguments of the kubectl commands that a
+// printed script must run before "kubectl rollout status". Without those
+// commands, the status could describe the previous container image.
 func (r *readinessCondition) preliminaryKubectlCalls() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
@@ -176,7 +176,8 @@ type readinessState struct {
 	message, hint         string
 }
 
-// check evaluates the condition against the waypoint's Deployment and pods.
+// evaluatePods evaluates the condition against the waypoint's Deployment and
+// pods.
 func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
@@ -219,8 +220,8 @@ func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 	return state
 }
 
-// await polls the waypoint by calling the function read until the waypoint
-// meets the condition, and writes each change of its state to log. It returns
+// pollUntilMet calls readWorkload repeatedly until the waypoint's pods meet the
+// readiness condition. It writes each change of their state to log. It returns
 // an error if the timeout expires or a pod keeps failing.
 func (r *readinessCondition) pollUntilMet(
 	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// A Window holds the traffic statistics for the interval between two samples.
-// Scripts rely on its JSON form.
+// A Window holds a waypoint's traffic statistics for the interval between two
+// readings of its /top admin endpoint. Scripts rely on its JSON form.
 type Window struct {
 	Node    string    `json:"node"`
 	EndTime time.Time `json:"at"`
@@ -45,8 +45,9 @@ type RouteStats struct {
 	P99 float64 `json:"p99_ms"`
 }
 
-// PolicyStats holds the decisions of one policy in a Window. A Window lists
-// denials first, starting with the most frequent.
+// PolicyStats counts the decisions that one authorization policy made during
+// the interval of a [Window]. A Window lists denials first, starting with the
+// most frequent.
 type PolicyStats struct {
 	admin.PolicyDecisionCount         // Decisions is the total since startup
 	DecisionsInWindow         uint64  `json:"in_window"`
@@ -171,9 +172,10 @@ func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.Duration
 	return out
 }
 
-// latencyQuantileMillis returns the upper bound, in milliseconds, of the bucket
-// at which counts reaches the given fraction of its total. It returns -1 if
-// counts is empty.
+// latencyQuantileMillis returns a latency quantile of the histogram counts, in
+// milliseconds. For example, a fraction of 0.99 gives the P99. The result is
+// the upper bound of the bucket that contains the quantile, or -1 if the
+// histogram is empty.
 func latencyQuantileMillis(counts []metrics.DurationCount, fraction float64) float64 {
 	var all, cumulative uint64
 	for _, c := range counts {

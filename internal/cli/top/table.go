@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Table formats w as text tables of routes, policies and failure causes, each
-// with at most rows rows.
+// Table formats the traffic statistics in w as text tables of routes, policies
+// and failure causes. Each table has at most maxRows rows.
 func (w *Window) Table(maxRows int) string {
 	var b bytes.Buffer
 	var requests, errors, denied uint64

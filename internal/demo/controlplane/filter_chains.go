@@ -81,8 +81,9 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 		}))
 }
 
-// connectAuthorityFilter returns the filter that passes the original
-// destination on to the "encap" cluster.
+// connectAuthorityFilter returns a network filter that makes the connection's
+// original destination available to the cluster named "encap", which forwards
+// traffic over HBONE.
 func (b *xdsBuilder) connectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
@@ -91,10 +92,9 @@ func (b *xdsBuilder) connectAuthorityFilter() *listenerv3.Filter {
 		&netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
 }
 
-// httpConnectionManager returns the HTTP connection manager for a port. The
-// filters are in istiod's order: those in the argument policy, the standard
-// filters of every waypoint, those in the argument late, and then telemetry and
-// the router.
+// httpConnectionManager returns the HTTP connection manager for a port. Its
+// filters are in istiod's order: policyFilters, the standard filters of every
+// waypoint, lateFilters, the telemetry filters, and the router.
 func (b *xdsBuilder) httpConnectionManager(
 	port uint16, routes *routev3.RouteConfiguration, policyFilters, lateFilters []*hcmv3.HttpFilter,
 ) *hcmv3.HttpConnectionManager {

@@ -203,9 +203,9 @@ func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Mat
 	}
 }
 
-// uninspectedPorts returns a predicate that matches the ports on which
-// http_inspector is unnecessary, because all Services declare the same kind of
-// protocol for them. It returns nil if there are none.
+// uninspectedPorts returns a predicate that matches the ports that need no
+// protocol detection by http_inspector. On such a port, all Services declare
+// the same kind of protocol. The result is nil if there is no such port.
 func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {

@@ -47,7 +47,7 @@ func (r Resources) add(typeURL, name string, m proto.Message) {
 // Names returns the sorted names of the resources of the given type.
 func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Keys(r[typeURL])) }
 
-// A xdsBuilder generates the xDS resources for a mesh. It records the first
+// An xdsBuilder generates the xDS resources for a mesh. It records the first
 // error in err, so that its methods need not return errors.
 type xdsBuilder struct {
 	mesh *manifests.Mesh

@@ -23,8 +23,10 @@ func (r *meshReader) attachRoutes() {
 	})
 }
 
-// attachVirtualService adds the Services that match a wildcard host to the
-// parents of route, and removes the parents for which istiod ignores it.
+// attachVirtualService determines the Services to which the VirtualService
+// route applies. It adds the Services that match a wildcard host to
+// route.Parents, and removes the Services for which istiod would ignore the
+// VirtualService.
 func (r *meshReader) attachVirtualService(route *Route) {
 	waypoint := r.mesh.Waypoint.Namespace
 	// A waypoint that the manifests do not define may really be in the
@@ -65,7 +67,8 @@ func (r *Route) isExportedTo(namespace string) bool {
 	})
 }
 
-// precedence returns the group of route in istiod's order, lowest first.
+// routePrecedence returns the primary key by which istiod orders routes. The
+// rules of a route with a lower value are matched first.
 func (r *meshReader) routePrecedence(route *Route) int {
 	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
 	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
@@ -86,8 +89,9 @@ func (r *meshReader) routePrecedence(route *Route) int {
 	return 3
 }
 
-// sortName returns the name by which istiod orders routes of the same age. It
-// converts HTTPRoutes to a VirtualService that is named after their namespace.
+// sortName returns the name by which istiod orders routes that have the same
+// creation time. For an HTTPRoute, that is the name of the VirtualService that
+// istiod generates, which is derived from the namespace.
 func (r *Route) sortName() string {
 	if r.VirtualService {
 		return r.Name

@@ -65,8 +65,8 @@ type manifestIndex struct {
 // policies. The function also generates the Services, pods and service accounts
 // that userFiles refers to but does not define, and returns their descriptions.
 //
-// If userFiles has a waypoint and a Service, it is a whole mesh and is returned
-// as is.
+// If userFiles defines a waypoint and a Service, it is considered complete and
+// is returned unchanged.
 func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
@@ -119,7 +119,8 @@ func outlineOf(r *manifest.Resource) *objectOutline {
 
 func serviceKey(namespace, name string) string { return "Service " + namespace + "/" + name }
 
-// recordDefinition records that r exists.
+// recordDefinition records in the index that the user's manifests define the
+// Kubernetes object r.
 func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
@@ -181,8 +182,9 @@ func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
 	}
 }
 
-// collectFieldReferences records the references in value, which is the content
-// of field.
+// collectFieldReferences adds to the index the objects that one manifest field
+// refers to. The arguments are the field's decoded value, its name, and the
+// namespace of the object that contains it.
 func (o *manifestIndex) collectFieldReferences(value any, field, namespace string) {
 	switch value := value.(type) {
 	case []any:
@@ -232,8 +234,9 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 	}
 }
 
-// chooseWaypointName returns the first Gateway that is targeted but not
-// defined, or else fallback.
+// chooseWaypointName returns the name for the demo's waypoint. That is the
+// first Gateway that the user's manifests target but do not define, or fallback
+// if there is none.
 func (o *manifestIndex) chooseWaypointName(fallback Waypoint) Waypoint {
 	for _, g := range o.referencedGateways {
 		if !o.definedObjects["Gateway "+g.Namespace+"/"+g.Name] {

@@ -27,9 +27,10 @@ func (r *meshReader) recordTargets(d *manifestDocument) {
 	}
 }
 
-// labeledWaypoint returns the waypoint that the labels of s or of its Namespace
-// name. The name is empty if there is no such label. The built-in manifests'
-// label is ignored when they complete a user's manifests.
+// labeledWaypoint returns the waypoint that the istio.io/use-waypoint label of
+// the Service s, or of its Namespace, selects. The name is empty if there is no
+// such label. A label from the built-in manifests is ignored if they were added
+// to a user's manifests.
 func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 	labels := s.doc.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
@@ -38,8 +39,10 @@ func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 	return Waypoint{cmp.Or(labels[useWaypointLabel+"-namespace"], s.Namespace), labels[useWaypointLabel]}
 }
 
-// possibleWaypoint returns a waypoint that the demo does not run, that has
-// policies or extensions, and that the unlabeled Service s could be meant for.
+// findAlternativeWaypoint looks for another waypoint that the Service s, which
+// has no waypoint label, might be meant to use. It considers only waypoints
+// that the demo does not run and that have policies or extensions. It returns
+// false if there is none.
 func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
 	var elsewhere Waypoint
 	for _, w := range r.targetedGateways {

@@ -24,7 +24,8 @@ type hostParser struct {
 	external   map[string]bool // hosts of ServiceEntries
 }
 
-// observe records the namespace and the external hosts that r defines.
+// recordNamespaceAndHosts records the namespace and the external hosts that r
+// defines.
 func (p *hostParser) recordNamespaceAndHosts(r *manifest.Resource) {
 	if p.namespaces == nil {
 		p.namespaces, p.external = map[string]bool{}, map[string]bool{}
@@ -40,7 +41,7 @@ func (p *hostParser) recordNamespaceAndHosts(r *manifest.Resource) {
 	}
 }
 
-// parse returns the Service that a host such as cart, cart.shop or
+// parseServiceHost returns the Service that a host such as cart, cart.shop or
 // cart.shop.svc.cluster.local names. It returns false for wildcards and for
 // hosts outside the cluster, such as httpbin.org.
 func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace, name string, ok bool) {
@@ -57,8 +58,9 @@ func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace,
 	return cmp.Or(namespace, defaultNamespace), name, true
 }
 
-// parseHost returns the Service that host names in d. It warns about a partly
-// qualified name, which works in the demo but not in a cluster.
+// parseHost returns the namespace and name of the Service that host refers to
+// in the manifest d. It warns about a partly qualified host name, which works
+// in the demo but not in a cluster.
 func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, name string, ok bool) {
 	namespace, name, ok = r.hosts.parseServiceHost(host, d.Namespace)
 	if ok && host != name && !strings.HasSuffix(host, clusterSuffix) {

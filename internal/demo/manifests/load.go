@@ -103,8 +103,8 @@ type meshReader struct {
 	assumedWaypoint    bool              // the user defines no waypoint
 	targetedGateways   []Waypoint        // by policies and extensions
 	targetedServices   map[string]bool   // by Service key
-	// alternative is a waypoint that a Service would use, if none uses the
-	// demo's.
+	// alternativeWaypoint is a waypoint that a Service would use, if none uses
+	// the demo's.
 	alternativeWaypoint Waypoint
 }
 
@@ -195,8 +195,8 @@ func (r *meshReader) parseFiles(
 	return documents, sources, errs
 }
 
-// objectReaders returns the function that reads each kind, by kind and API
-// group.
+// objectReaders returns a map from each supported Kubernetes kind and API group
+// to the function that reads objects of that kind.
 func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{

@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// readPolicies reads the policies in sources in the same way as "waypoint
-// authz". It also reads the mesh configuration, and returns an error if that
-// would change a decision.
+// readPolicies parses the security policies in sources with the parser that
+// "waypoint authz" uses. It also reads the mesh configuration, and returns an
+// error if that configuration would change an authorization decision.
 func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
 	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only})
@@ -110,7 +110,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	return nil
 }
 
-// ztunnelTarget returns the target for the rules that ztunnel enforces for pod.
+// ztunnelTarget returns the istio.Target that selects the policies that ztunnel
+// enforces for pod.
 func ztunnelTarget(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
 		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.Account.Name,

@@ -57,9 +57,9 @@ var policyKindLine = regexp.MustCompile(
 
 func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String() }
 
-// FaultySubdirectories returns the subdirectories with a file that loadErr
-// names, or with an object that has several different definitions. The error
-// may be nil.
+// FaultySubdirectories returns the names of the manifest subdirectories that
+// cause problems. Such a subdirectory contains a file that the error loadErr
+// mentions, or an object that has conflicting definitions. loadErr may be nil.
 func FaultySubdirectories(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
@@ -82,11 +82,11 @@ func FaultySubdirectories(files []File, loadErr error) map[string]bool {
 	return faulty
 }
 
-// DropSubdirectories returns files without the subdirectories for which drop
-// returns true, and the names of those subdirectories. A subdirectory is always
-// kept if it may contain a policy or an extension that no top-level file
-// defines by name. It is an error if a kept subdirectory redefines a policy or
-// an extension.
+// DropSubdirectories removes the files of each subdirectory for which the
+// function drop returns true. It returns the remaining files and the names of
+// the removed subdirectories. A subdirectory is never removed if it may contain
+// a policy or an extension that has no top-level definition. It is an error if
+// a remaining subdirectory redefines a policy or an extension.
 func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
 	inTop := map[string]bool{}
 	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),

@@ -185,7 +185,8 @@ func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) RouteMatch {
 	return out
 }
 
-// valueMatches converts string matches by name, sorted by name.
+// valueMatches converts a VirtualService's header or query parameter matches to
+// a list that is sorted by name.
 func valueMatches(byName map[string]*networkingv1.StringMatch) []ValueMatch {
 	var out []ValueMatch
 	for _, name := range sortedKeys(byName) {

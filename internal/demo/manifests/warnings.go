@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// warnings collects one warning per object, in the order of their first
-// problem.
+// manifestWarnings collects the problems found in manifests and groups them by
+// Kubernetes object. Objects are kept in the order of their first problem.
 type manifestWarnings struct {
 	objects  []string
 	problems map[string][]string
@@ -28,7 +28,7 @@ func (w *manifestWarnings) add(object, format string, args ...any) {
 	}
 }
 
-// lines returns one line per object.
+// lines returns one warning line for each Kubernetes object that has problems.
 func (w *manifestWarnings) lines() []string {
 	var lines []string
 	for _, object := range w.objects {
@@ -37,7 +37,8 @@ func (w *manifestWarnings) lines() []string {
 	return lines
 }
 
-// warnf records a warning about d.
+// warnf records a warning about the Kubernetes object d, for display to the
+// user.
 func (r *meshReader) warnf(d *manifestDocument, format string, args ...any) {
 	r.warnings.add(d.String(), format, args...)
 }
@@ -47,8 +48,9 @@ func (r *meshReader) skipField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
-// skipUnsupportedFields calls skipField for each field of m that is set and is
-// not in supported. The message m is at path in d.
+// skipUnsupportedFields warns that the demo ignores each field of the message m
+// that is set and is not among the supported names. The argument path locates m
+// within the manifest d.
 func (r *meshReader) skipUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
 	for _, name := range unsupportedFields(m, supported...) {
 		r.skipField(d, path+"."+name)

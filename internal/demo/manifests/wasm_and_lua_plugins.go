@@ -93,8 +93,9 @@ func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 	return r.addPlugin(d, &spec.PluginAttachment, nil, "", spec.Lua.InlineCode)
 }
 
-// addPlugin adds the Wasm module at wasmPath in d, or a Lua script if wasm is
-// nil.
+// addPlugin adds the plugin that the manifest d defines to the mesh. The plugin
+// is the Wasm module wasm, or the Lua source lua if wasm is nil. wasmPath is
+// the path of the module's fields within the manifest.
 func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *WasmModule, wasmPath, lua string) error {
 	if a.Selector != nil {
 		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")

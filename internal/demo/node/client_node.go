@@ -38,8 +38,8 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
 }
 
-// Tunnel opens an HBONE tunnel from the given client pod to target, which is a
-// VIP:port, through the waypoint at the given address. The waypoint's
+// OpenTunnel opens an HBONE tunnel from the given client pod to target, which
+// is a VIP:port, through the waypoint at the given address. The waypoint's
 // certificate must have the given identity.
 func (c *Client) OpenTunnel(
 	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,

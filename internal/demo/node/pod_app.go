@@ -51,8 +51,8 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 	return a, nil
 }
 
-// matches reports whether a is the application that newPodApp would create for
-// p and backend.
+// isConfiguredFor reports whether the running application already has the
+// settings for the pod p and the given backend address.
 func (a *podApp) isConfiguredFor(p *manifests.Pod, backend string) bool {
 	_, version := p.CanonicalService()
 	return a.backend == backend && a.instance == p.Name && a.version == version

@@ -83,8 +83,9 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 	return c, nil
 }
 
-// Listen returns a function that listens on a free loopback port and maps the
-// requested port of the virtual address host to it.
+// Listen returns a listen function for the pod with the virtual IP address
+// host. That function listens on a free loopback port, and routes connections
+// for the requested port of host to it.
 func (n *Network) Listen(host netip.Addr) func(netip.AddrPort) (net.Listener, error) {
 	return func(a netip.AddrPort) (net.Listener, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

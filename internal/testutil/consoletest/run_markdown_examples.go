@@ -45,9 +45,10 @@ import (
 // name, and returns its exit code.
 type MainFunc func(args []string, stdin io.Reader, stdout, stderr io.Writer) int
 
-// Run runs the examples in file in a temporary directory and fails the test if
-// their output differs from the file. If update is true, it rewrites the file
-// with the actual output instead.
+// Run runs the console examples in the given Markdown file in a temporary
+// directory. It fails the test if their output differs from the output shown in
+// the file. If update is true, it rewrites the file with the actual output
+// instead. The function main implements the command named program.
 func Run(t *testing.T, file, program string, main MainFunc, update bool) {
 	t.Helper()
 	file, err := filepath.Abs(file)
@@ -135,8 +136,8 @@ func (r *exampleRunner) runMarkdown(text string) (string, error) {
 	return out.String(), r.checkLastExitCode()
 }
 
-// fileNamePattern matches the end of a line that names the file defined by the
-// next block.
+// fileNamePattern matches a Markdown line that ends with a file name in
+// backquotes and a colon. The next code block holds that file's contents.
 var fileNamePattern = regexp.MustCompile("`([^`\\s]+\\.[a-z]+)`:$")
 
 func parseCodeFence(line string) (mark, info string, ok bool) {

@@ -32,7 +32,7 @@ type Options struct {
 	Varied bool
 }
 
-// The number of policies and Services that each team has.
+// These are the numbers of policies and Services in each generated namespace.
 const (
 	policiesPerNamespace       = 20
 	servicesPerNamespace       = 8

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A TargetedQuery is a request together with its target.
+// A TargetedQuery is a request to evaluate against authorization policies,
+// together with the Service or workload that it is sent to.
 type TargetedQuery struct {
 	query.Query
 	For string // as in --for; "" to infer from the input

@@ -58,7 +58,8 @@ func SelfSigned(template x509.Certificate) *Certificate {
 	return SelfSignedWithKey(template, newKey())
 }
 
-// SelfSignedWithKey is like [SelfSigned], but uses the given key.
+// SelfSignedWithKey returns a certificate for the given key that is signed with
+// that key. See [Certificate.Sign] for the template's defaults.
 func SelfSignedWithKey(template x509.Certificate, key crypto.Signer) *Certificate {
 	issuer := &Certificate{Leaf: &template, Key: key}
 	return &Certificate{Leaf: issuer.Sign(template, key.Public()), Key: key}

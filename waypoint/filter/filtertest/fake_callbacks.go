@@ -129,8 +129,9 @@ func (l *FakeCallbacks) HoldMemory(n int) bool {
 	return true
 }
 
-// NewReservation returns a memory reservation whose budget is empty if
-// l.BudgetExhausted is set, and unlimited otherwise.
+// NewReservation returns a memory reservation for a filter's buffer. If
+// l.BudgetExhausted is set, the reservation behaves as if the proxy were out of
+// memory. Otherwise it has no limit.
 func (l *FakeCallbacks) NewReservation() *filter.Reservation {
 	return filter.NewReservation(fakeBudget{exhausted: l.BudgetExhausted})
 }

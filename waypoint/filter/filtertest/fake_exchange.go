@@ -18,7 +18,8 @@ import (
 // Principal is the client's identity in the exchanges that [New] returns.
 const Principal = "spiffe://cluster.local/ns/shop/sa/web"
 
-// New returns an exchange for a tunneled request from 10.0.0.1 to
+// New returns a [filter.Exchange] for testing filters. It represents a request
+// with the given method and path that was tunneled from 10.0.0.1 to
 // 10.96.0.10:80. Each header has the form "name: value".
 func New(method, path string, headers ...string) *filter.Exchange {
 	c := &filter.Conn{
@@ -30,7 +31,8 @@ func New(method, path string, headers ...string) *filter.Exchange {
 	return NewOnConn(c, method, path, headers...)
 }
 
-// NewOnConn is like [New], but returns an exchange on the connection c.
+// NewOnConn returns a [filter.Exchange] for testing filters, with a request
+// that arrived on the connection c. Each header has the form "name: value".
 func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
 	h := &message.Head{Method: method, Path: path, Authority: "shop.example", Scheme: "http"}
 	for _, line := range headers {
@@ -84,8 +86,8 @@ func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config 
 	return f
 }
 
-// Notes returns the notes of f about ignored settings, or nil if f is not a
-// [filter.NoteReporter].
+// Notes returns the warnings of the filter f about configuration settings that
+// it ignores. It returns nil if f is not a [filter.NoteReporter].
 func Notes(f any) []string {
 	if n, ok := f.(filter.NoteReporter); ok {
 		return n.Notes()

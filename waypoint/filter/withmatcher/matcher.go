@@ -58,7 +58,8 @@ type matcherCompiler struct {
 	filters       []filter.HTTP
 }
 
-// firstMatch returns a node that tries the given nodes in order.
+// firstMatch combines the given matcher nodes into one, which tries them in
+// order and returns the first action that matches.
 func firstMatch(nodes []matcherNode) matcherNode {
 	return func(x *filter.Exchange) *Action {
 		for _, n := range nodes {

@@ -59,8 +59,9 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 	return g
 }
 
-// startMinRTTMeasurement starts measuring minRTT. It saves the current limit
-// and lowers it to probeConcurrency.
+// startMinRTTMeasurement starts measuring the upstream's minimum round-trip
+// time (minRTT). It saves the current concurrency limit and lowers it to
+// probeConcurrency for the duration of the measurement.
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 	g.measuringMinRTT, g.savedLimit, g.concurrencyLimit, g.latencies, g.sampleStart = true, g.concurrencyLimit,
 		g.probeConcurrency,
@@ -103,12 +104,12 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	g.runDueUpdates(now)
 }
 
-// maxSamples is the number of latency samples kept between two limit updates.
-// More samples would not improve the estimate.
+// maxLatencySamples is the number of latency samples kept between two limit
+// updates. More samples would not improve the estimate.
 const maxLatencySamples = 10_000
 
-// runDueUpdates starts a minRTT measurement or updates the limit, if either is
-// due at now.
+// runDueUpdates starts a new measurement of the minimum round-trip time, or
+// recomputes the concurrency limit, if the time for either has been reached.
 func (g *gradientController) runDueUpdates(now time.Time) {
 	switch {
 	case g.measuringMinRTT:
@@ -122,8 +123,8 @@ func (g *gradientController) runDueUpdates(now time.Time) {
 	}
 }
 
-// drainQuantile returns the configured quantile of the collected latencies and
-// discards the samples.
+// takeLatencyQuantile returns the configured quantile of the collected
+// latencies and discards the samples.
 func (g *gradientController) takeLatencyQuantile() time.Duration {
 	slices.Sort(g.latencies)
 	d := g.latencies[min(int(g.quantile*float64(len(g.latencies))), len(g.latencies)-1)]
@@ -151,5 +152,6 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 }
 
 // maxUpdatesAtMinLimit is the number of consecutive updates that may leave the
-// limit at its minimum before minRTT is measured again.
+// concurrency limit at its minimum. After that many, the minimum round-trip
+// time is measured again.
 const maxUpdatesAtMinLimit = 5

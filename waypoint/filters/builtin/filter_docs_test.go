@@ -96,8 +96,8 @@ func filterTables() string {
 	return b.String()
 }
 
-// networkNotes describes the network filters that are accepted but do less than
-// their name suggests.
+// networkFilterCaveats describes the network filters that are accepted but do
+// less than their name suggests.
 var networkFilterCaveats = map[string]string{
 	"mongo_proxy": "Traffic is forwarded unchanged. MongoDB commands are not counted, logged or delayed.",
 	"wasm": "Only the failure policy is supported. TCP plugins do not run, so connections are rejected " +

@@ -68,8 +68,8 @@ func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
 	}
 }
 
-// Extension returns the filter for a WasmPlugin. plugin is NAMESPACE.NAME, as
-// istiod spells it.
+// Extension returns the rate limit filter for the named WasmPlugin resource.
+// The name has istiod's form NAMESPACE.NAME.
 func (r *Registry) Extension(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
@@ -152,12 +152,14 @@ func (l *limiter) hashBucketID(service, scope, value string) uint64 {
 	return maphash.Comparable(l.registry.hashSeed, [3]string{service, scope, value})
 }
 
-// takeTokens sets the wait time of each charge. If an enforced limit has no
-// token, it takes no tokens and returns the enforced charge with the longest
-// wait. Otherwise it takes the tokens and returns nil.
+// takeTokens decides whether a request is within all of its rate limits. Each
+// element of charges names one limit's token bucket, and takeTokens sets its
+// time until a token is available. If every enforced limit has a token, it
+// removes the tokens and returns nil. Otherwise it removes none and returns the
+// enforced limit's element with the longest wait.
 //
 // Dry-run limits behave among themselves as if they were enforced. If one of
-// them has no token, none of them is charged.
+// them has no token, no token is removed from any of them.
 func (l *limiter) takeTokens(charges []tokenCharge) (longest *tokenCharge) {
 	if len(charges) == 0 {
 		return nil

@@ -288,7 +288,8 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 }
 
 // TestFullTableUsesSpareBucket verifies that when there are more clients than
-// slots, the remaining clients share the spare bucket.
+// the rate limiter has token buckets, the remaining clients share one fallback
+// bucket.
 func TestFullTableUsesSpareBucket(t *testing.T) {
 	var buckets bucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0

@@ -54,9 +54,11 @@ func (p requestGrouping) String() string {
 	return p.kind
 }
 
-// bucketValue returns the value that selects the request's bucket within its
-// Service. ok is false if the request is limited by its client's identity. A
-// value is unique only within its scope, and no scope equals an identity.
+// bucketValue returns the request attribute, such as a header or claim value,
+// that selects the request's token bucket within its Service. ok is false if
+// the bucket is selected by the client's identity instead. The result scope
+// qualifies the value: equal values in different scopes use different buckets.
+// A scope never equals a client identity.
 func (p requestGrouping) bucketValue(r *extend.Request) (scope, value string, ok bool) {
 	switch p.kind {
 	case "":

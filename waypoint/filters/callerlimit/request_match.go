@@ -48,8 +48,9 @@ type Condition struct {
 	NotValues []string `json:"notValues"`
 }
 
-// policyPathPrefix matches the part of a validation error that precedes the
-// name of a field of [Match].
+// policyPathPrefix matches the field path prefix, such as
+// "rules[0].from[0].source.", in an AuthorizationPolicy validation error. The
+// name of a field of [Match] follows that prefix.
 var policyPathPrefix = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
 // compile translates m into a policy that allows the matching requests. It

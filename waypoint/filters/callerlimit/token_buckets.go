@@ -18,8 +18,8 @@ type bucketRate struct {
 	burst         int64
 }
 
-// A bucketKey identifies a bucket by hashes, so its size does not depend on the
-// data that the client sends.
+// A bucketKey identifies a token bucket of a rate limit. It consists of hashes,
+// so its size does not depend on the data that the client sends.
 type bucketKey struct {
 	id uint64
 	// ownerHash identifies the client and the Service of the request. It is
@@ -34,31 +34,31 @@ type bucket struct {
 	ownerHash uint64 // of the request that created it
 }
 
-// A bucketTable holds the buckets of one limit. The zero value is empty. It is
-// not safe for concurrent use.
+// A bucketTable holds the token buckets of one rate limit. The zero value is
+// empty. It is not safe for concurrent use.
 //
-// A bucket is never removed before it is full, so no client can reset another
-// client's bucket. A client may create buckets until it owns as many as there
-// are free slots, so it cannot take more than half of them. Its further keys
-// share its overflow bucket.
+// A bucket is never removed before it has refilled, so no client can reset
+// another client's bucket. A client may create buckets until it owns as many as
+// there are free slots, so it cannot use more than half of the table. Beyond
+// that, its requests share one overflow bucket for that client.
 type bucketTable struct {
 	buckets            map[uint64]bucket
 	bucketCountByOwner map[uint64]int // the number of buckets by owner
-	// spareFullAt is the time at which the spare bucket is full again. Requests
-	// that find no free slot share the spare bucket.
+	// spareBucketFullAt is the time at which the spare bucket is full again.
+	// Requests that find no free slot share the spare bucket.
 	spareBucketFullAt time.Duration
 
 	lastSweep      time.Duration
 	sweepThreshold int // the number of buckets at which the next sweep is worthwhile
 }
 
-// spareBucketKey selects a table's spare bucket, which clients share when the
-// table has no room for more buckets.
+// spareBucketKey is the key of the fallback token bucket, which all clients
+// share when the table has no capacity for more buckets.
 var spareBucketKey = bucketKey{}
 
-// findBucketAndWait returns the key of the bucket that a request with the given
-// key uses, and the time until that bucket has a token. It does not remove a
-// token.
+// findBucketAndWait selects the token bucket for a request with the given key.
+// It returns that bucket's key and the time until the bucket has a token. It
+// neither blocks nor removes a token.
 func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.id]
 	if !ok {
@@ -71,8 +71,10 @@ func (t *bucketTable) findBucketAndWait(key bucketKey, r bucketRate, now time.Du
 	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
 
-// assignBucket chooses the bucket for a key that is not in the table. The
-// result is a new bucket, the client's overflow bucket or the spare bucket.
+// assignBucket chooses a token bucket for a key that is not in the table yet.
+// It uses a new bucket if the client may create one. Otherwise it uses the
+// client's shared overflow bucket, or the fallback bucket that all clients
+// share.
 func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.hasRoom(key.ownerHash) || len(t.buckets) >= t.sweepThreshold) && now-t.lastSweep >= sweepInterval {
 		t.sweep(now)
@@ -90,7 +92,8 @@ func (t *bucketTable) hasRoom(owner uint64) bool {
 	return t.bucketCountByOwner[owner] < maxBuckets-len(t.buckets)
 }
 
-// sweep removes the buckets that are full.
+// sweep removes the token buckets that have completely refilled, to make room
+// for new ones.
 func (t *bucketTable) sweep(now time.Duration) {
 	for id, b := range t.buckets {
 		if b.fullAt > now {

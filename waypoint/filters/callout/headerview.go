@@ -61,8 +61,8 @@ func (v HeaderView) status() string {
 
 const transferEncoding = "transfer-encoding"
 
-// transferCoding returns the Transfer-Encoding that a response arrived with, or
-// "".
+// transferCoding returns the value of the Transfer-Encoding header with which
+// the response arrived, or "" if there is none.
 func (v HeaderView) transferCoding() string {
 	if v.Head != nil && v.Head.Chunked {
 		return "chunked"

@@ -10,13 +10,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// ReadWholeBody buffers the body of the message that the filter is processing,
-// up to x.BodyLimit. The bytes belong to the exchange, as with ReadBody. reader
-// names the filter for the log, for example "a Lua script".
+// ReadWholeBody buffers and returns the body of the request or response that a
+// filter is processing, up to x.BodyLimit. The returned bytes belong to x, as
+// with ReadBody. The argument reader names the filter for the log, for example
+// "a Lua script".
 //
-// If the action is not Continue, the request has failed: Request must return
-// the action, and Response must return. A body above the limit results in
-// [BodyTooLargeReply].
+// If the returned action is not Continue, the request has failed. The filter's
+// Request method must then return that action, and its Response method must
+// simply return. A body above the limit results in [BodyTooLargeReply].
 func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)

@@ -24,11 +24,11 @@ import (
 // a call to a service. The filter must not reply, and returns [filter.Abandon].
 var ErrAborted = errors.New("client disconnected")
 
-// Call makes a call to an external service on behalf of the request x, by
-// running the function call. The function's context expires after timeout, or
-// never if timeout is 0. The context is canceled with the cause [ErrAborted]
-// when the request is aborted. If x has already been aborted, Call returns
-// ErrAborted without running the function.
+// Call runs the given function, which calls an external service on behalf of
+// the request x, and returns its error. The function's context expires after
+// timeout, or never if timeout is 0. The context is canceled with the cause
+// [ErrAborted] when the request is aborted. If x has already been aborted, Call
+// returns ErrAborted without running the function.
 func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -121,8 +121,9 @@ func NewFraction(p *typev3.FractionalPercent) Fraction {
 // the probability s.
 func (s Fraction) Sample() bool { return s.SampleWith(rand.Uint64N) }
 
-// SampleWith is like [Fraction.Sample], but uses the caller's source of
-// randomness. draw must return a number in [0, n).
+// SampleWith randomly decides whether a request is selected, and returns true
+// with the probability s. It gets random numbers from the given function, which
+// must return a number in [0, n).
 func (s Fraction) SampleWith(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }

@@ -28,9 +28,9 @@ type Library struct {
 	Open DecoderOpener
 }
 
-// A DecoderOpener returns a reader that decompresses r, which is not empty. It
-// calls reserve with the memory that the reader needs, and fails if reserve
-// does.
+// A DecoderOpener returns a reader that decompresses the non-empty input r. It
+// first calls the function reserve with the number of bytes of memory that the
+// reader needs, and returns that function's error, if any.
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // Settings is the compiled configuration of a [Library].
@@ -108,9 +108,9 @@ type encoder struct {
 // most recent output.
 const encoderOutputBytes = 32 << 10
 
-// startCompression passes the current message's body through a pooled encoder,
-// which [releaseNegotiation] returns to the pool. It returns false if the
-// memory budget has no room for an encoder.
+// startCompression starts compressing the body of the current request or
+// response. It uses a pooled encoder, which [releaseNegotiation] returns to the
+// pool. It returns false if there is not enough memory for an encoder.
 func (m *negotiationParticipant) startCompression(x *filter.Exchange, d *directionConfig) bool {
 	if !x.HoldMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
 		return false

@@ -63,9 +63,9 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 
 var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
-// negotiationKey is the key under which a request's [negotiation] is stored in
-// the exchange. A separate key is needed because the negotiation belongs to no
-// single filter.
+// negotiationKey is the key under which a request's [encodingNegotiation] is
+// stored with [filter.Exchange.SetLocal]. A separate key is needed because all
+// compressor filters of the chain share that value.
 type negotiationKey struct{}
 
 func joinNegotiation(x *filter.Exchange, m negotiationParticipant) {

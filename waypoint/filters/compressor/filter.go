@@ -291,8 +291,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// unreportedSkipReason is the placeholder for a reason to skip compression that
-// the x-envoy-compression-status header cannot express.
+// unreportedSkipReason means that a response is not compressed, for a reason
+// that has no value in the x-envoy-compression-status header.
 const unreportedSkipReason = "-"
 
 // skipReason returns the reason why a sufficiently long response must not be

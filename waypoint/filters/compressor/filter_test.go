@@ -29,9 +29,11 @@ func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) fil
 		ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
 }
 
-// roundTrip passes a request and a text/plain response through chain. The
-// response has the given length, unless that is negative, and the given header
-// names and values. roundTrip returns the exchange and the response headers.
+// roundTrip passes a request with the Accept-Encoding value accept, and then a
+// text/plain response, through the filters in chain. The response has the given
+// Content-Length, unless that is negative. The argument headers holds further
+// response headers as alternating names and values. roundTrip returns the
+// exchange and the resulting response headers.
 func roundTrip(
 	t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string,
 ) (*filter.Exchange, *header.Fields) {

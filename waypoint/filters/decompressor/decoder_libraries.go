@@ -82,8 +82,9 @@ func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 	return gzip.NewReader(r)
 }
 
-// openZstd sizes the decoder for the window of the first frame. A later frame
-// that needs a larger window is an error.
+// openZstd returns a reader that decompresses the zstd data in r. It sizes the
+// decoder's memory for the window of the first frame. A later frame that needs
+// a larger window is an error.
 func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
 	var frame zstd.Header
 	// Peeking further than the header could wait for the next chunk.

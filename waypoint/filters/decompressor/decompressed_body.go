@@ -15,8 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// inputBufferSize is the number of compressed bytes that are read ahead. Envoy
-// applies the ratio limit to reads of a similar size.
+// inputBufferSize is the number of compressed bytes that the decompressor reads
+// at a time. Envoy checks its limit on the decompression ratio for reads of a
+// similar size.
 const inputBufferSize = 32 << 10
 
 var errNoMemory = errors.New("not enough memory to decompress the body")

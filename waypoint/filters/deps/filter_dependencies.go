@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Deps holds the dependencies of filters that need more than counters. Each
-// filter uses only some of them.
+// Deps holds the parts of the proxy that filters use, such as metrics, clusters
+// and the log. Each filter uses only some of them.
 type Deps struct {
 	Stats *metrics.Stats
 	// Routes holds the options for settings that filters have in common with

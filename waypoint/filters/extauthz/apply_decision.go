@@ -104,10 +104,9 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 	return out
 }
 
-// applyResult allows or denies the request according to the argument a, which
-// is the authorization service's result, and records the decision. routeCluster
-// is the cluster of the request's route, and elapsed is the duration of the
-// call.
+// applyResult allows or denies the request according to the authorization
+// service's result, and records the decision. routeCluster is the cluster of
+// the request's route, and elapsed is the duration of the call to the service.
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
 ) filter.Action {

@@ -100,10 +100,10 @@ func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *r
 	return stored.(*rbac.PolicyOutcome)
 }
 
-// attributeContext returns the attributes of the connection c for a check
-// request. m is the dynamic metadata of the connection or of a request. The
-// argument state looks up filter state, from which the principals are read
-// inside a tunnel. Envoy sends no principals there.
+// attributeContext builds the attributes of the connection c for an ext_authz
+// CheckRequest. m is the dynamic metadata of the connection or of a request.
+// Inside a tunnel, the principals are read from filter state, using the lookup
+// function in the second argument. Envoy sends no principals in that case.
 func (f *baseFilter) attributeContext(
 	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
 ) *servicev3.AttributeContext {

@@ -38,9 +38,9 @@ type checkInput struct {
 	packAsBytes   bool
 }
 
-// readBody waits for as much of the body as is sent to the service, and stores
-// it in q. tooLong is true if the body exceeds the limit and partial bodies are
-// not allowed.
+// readBody reads the part of the request body that is sent to the authorization
+// service, and stores it in q. It waits until that part has arrived. tooLong is
+// true if the body exceeds the limit and partial bodies are not allowed.
 func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
 	limit := s.limit
 	if !s.allowPartial {
@@ -60,8 +60,8 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 	return false, nil
 }
 
-// attributeConfig selects the headers and the route metadata that are sent to
-// the service.
+// attributeConfig selects the request headers and the route metadata that are
+// sent to the authorization service.
 type attributeConfig struct {
 	allowAllHeaders                   bool // a gRPC service without allowed_headers
 	allowedHeaders, disallowedHeaders route.NameMatcher
@@ -89,8 +89,9 @@ func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
 	return a, wrapFieldError("disallowed_headers", err)
 }
 
-// shouldSendHeader reports whether the named header is sent to the service. If
-// always is true, the header is sent unless it is explicitly disallowed.
+// shouldSendHeader reports whether the named request header is sent to the
+// authorization service. If the last argument is true, the header does not have
+// to be in allowed_headers, and is sent unless it is in disallowed_headers.
 func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
 	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) &&
 		(a.allowAllHeaders || always || a.allowedHeaders.Match(name))

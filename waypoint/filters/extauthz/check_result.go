@@ -132,9 +132,10 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	return nil
 }
 
-// validateHeaders returns an error if validate_mutations is set and list
-// contains an invalid header for the client. kind describes such a header in
-// the error.
+// validateHeaders checks the headers that the authorization service wants to
+// send to the client. It returns an error if validate_mutations is set and one
+// of them is invalid. The argument kind is the description of such a header in
+// the error message.
 func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 	for _, m := range list {
 		if f.validateMutations && !callout.IsValidHeader(m.name, m.value) {
@@ -199,9 +200,10 @@ func isQuerySafe(s string) bool {
 	return !strings.ContainsFunc(s, func(c rune) bool { return c <= ' ' || c >= 0x7f || c == '#' || c == '&' })
 }
 
-// isUnreserved reports whether s needs no encoding in
-// application/x-www-form-urlencoded. Envoy's validate_mutations accepts nothing
-// else, not even "%20".
+// isUnreserved reports whether s consists only of characters that need no
+// encoding in application/x-www-form-urlencoded. With validate_mutations, Envoy
+// accepts only such query parameters from the authorization service, and
+// rejects even "%20".
 func isUnreserved(s string) bool {
 	return strings.TrimLeft(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.*") == ""
 }

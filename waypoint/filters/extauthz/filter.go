@@ -77,7 +77,8 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	return filter.WithPerRoute(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// bodySettings determines how much of a request body is sent to the service.
+// bodySettings determines how much of a request body is sent to the
+// authorization service.
 type bodySettings struct {
 	limit        int // in bytes; 0 sends no body
 	allowPartial bool
@@ -182,8 +183,8 @@ type authzService interface {
 	clusterName() string
 }
 
-// newService compiles the gRPC service g or the HTTP service h, whichever is
-// set. It returns a nil service if neither is set.
+// newAuthzService compiles the gRPC service g or the HTTP service h, whichever
+// is set. It returns a nil service if neither is set.
 func newAuthzService(
 	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
 ) (s authzService, notes []string, err error) {

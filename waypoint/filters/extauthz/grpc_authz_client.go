@@ -70,9 +70,10 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 	return a
 }
 
-// parseRequestHeaders returns the mutations of the request headers. As in Envoy
-// 1.40, append_action is ignored, and a header is overwritten unless the
-// deprecated append field is true.
+// parseRequestHeaderMutations converts the headers that a gRPC authorization
+// service wants to add to an allowed request. As in Envoy 1.40, append_action
+// is ignored, and a header is overwritten unless the deprecated append field is
+// true.
 func parseRequestHeaderMutations(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		m := newMutation(o, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
@@ -94,9 +95,9 @@ func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) 
 	return out
 }
 
-// parseResponseHeaders returns the mutations of the upstream response's
-// headers. It skips headers with an unknown append_action, and known is false
-// if there are any.
+// parseResponseHeaderMutations converts the headers that a gRPC authorization
+// service wants to add to the upstream response. It skips headers with an
+// unknown append_action. The second result is false if it skipped any.
 func parseResponseHeaderMutations(list []*corev3.HeaderValueOption) (out []headerMutation, known bool) {
 	known = true
 	for _, o := range list {

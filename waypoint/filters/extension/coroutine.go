@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// A coroutine runs a middleware for one request after another. It is reused
-// because starting a coroutine for each request would cost as much as all the
-// other work.
+// A coroutine runs a net/http middleware so that the proxy can pause and resume
+// it. It handles one request after another. It is reused because starting a
+// coroutine for each request would cost as much as all the other work.
 type coroutine struct {
 	next func() (paused, ok bool) // paused is false once the middleware returns
 	stop func()
@@ -79,11 +79,11 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// pause suspends the middleware and lets the request continue, until the
-// request calls resume. chunk, if non-nil, is the next chunk of the response
-// body. Any goroutine of the middleware may call pause, but the calls are
-// serialized because only one goroutine can wait in a coroutine. The caller
-// must hold c.mu.
+// pause suspends the middleware and returns control to the proxy's request
+// handling, until the proxy calls resume. chunk, if non-nil, is the next chunk
+// of the response body. Any goroutine of the middleware may call pause, but the
+// calls are serialized because only one goroutine can wait in a coroutine. The
+// caller must hold c.mu.
 func (c *call) pause(chunk []byte) {
 	for !c.running && !c.returned {
 		c.stateChanged.Wait()

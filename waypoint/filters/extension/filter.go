@@ -36,9 +36,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// RetainOwner keeps the object owner alive for as long as the filter f is, so
-// that a cache of weak pointers can find f through that object. f must have
-// been returned by [New] and must not be in use yet.
+// RetainOwner makes the filter f hold a reference to the object owner, so that
+// owner is not garbage collected while f is in use. A cache that has only a
+// weak pointer to owner can then keep finding it. f must have been returned by
+// [New] and must not be in use yet.
 func RetainOwner(f filter.HTTP, owner any) { f.(interface{ retainOwner(any) }).retainOwner(owner) }
 
 func (p *baseFilter) retainOwner(owner any) { p.owner = owner }
@@ -123,8 +124,8 @@ func (p *baseFilter) panicReply() filter.Reply {
 	}
 }
 
-// hookFilter is the filter for an extension that consists of hooks, which see
-// only headers.
+// hookFilter is the HTTP filter for an extension that is written as request and
+// response callbacks ([extend.Hooks]). The callbacks see only headers.
 type hookFilter struct {
 	baseFilter
 	extend.Hooks

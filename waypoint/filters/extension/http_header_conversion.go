@@ -53,9 +53,10 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	}
 }
 
-// findDuplicates looks for other headers in f with the same name as the header
-// at index i. hasEarlier is true if such a header precedes it. Otherwise, the
-// result last is true if no such header follows it either.
+// findDuplicates checks whether other headers in f have the same name as the
+// header at index i. The first result is true if an earlier header has that
+// name. If none does, the second result is true if no later header has it
+// either.
 func findDuplicates(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true

@@ -205,12 +205,14 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// forwardAndWait lets the request r continue to the remaining filters, and
-// waits for the response. The argument direct is true if the middleware has not
-// wrapped the ResponseWriter. The result got is the response for the next
-// handler to write. The result passes is true if the response passes through
-// unchanged, so that there is nothing to write. If neither is set, the request
-// has ended without a response.
+// forwardAndWait lets the request r continue to the remaining filters and the
+// upstream, and waits for the response. The argument direct is true if the
+// middleware has not wrapped the ResponseWriter.
+//
+// The first result is the response that must be written to the middleware's
+// ResponseWriter. The second result is true instead if the proxy forwards the
+// response unchanged, so that there is nothing to write. If neither is set, the
+// request has ended without a response.
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -262,8 +264,9 @@ func (m *middleware) Response(x *filter.Exchange) {
 	x.Reply(c.localReply())
 }
 
-// deliverResponse stores the response for the next handler to write. It returns
-// true instead if the response passes through unchanged.
+// deliverResponse hands the upstream response to the middleware, whose call to
+// the next handler is waiting for it. It returns true instead if the proxy
+// forwards the response unchanged, without involving the middleware.
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,10 +17,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// An upstreamResponse is a response, from the upstream or a local reply, that
-// the next handler writes to a middleware's own ResponseWriter. It holds no
-// reference to the exchange, which may be reused for another request before
-// next has finished.
+// An upstreamResponse is a response from the upstream, or a local reply, that
+// is to be written to a ResponseWriter that a middleware has wrapped. It holds
+// no reference to the [filter.Exchange], which may be reused for another
+// request before the writing has finished.
 type upstreamResponse struct {
 	status int
 	header http.Header
@@ -97,9 +97,10 @@ func (c *call) buffersResponse() bool {
 }
 
 // abortResponse marks the response as truncated, so that the client sees the
-// failure regardless of how the middleware handles it. The exception is a
-// middleware whose deadline has expired and that runs next on another
-// goroutine, because it sends its own response.
+// failure regardless of how the middleware handles it. It does nothing for a
+// middleware such as [http.TimeoutHandler], which runs the next handler on
+// another goroutine, once that middleware's deadline has expired. Such a
+// middleware sends its own response.
 func (c *call) abortResponse(ctx context.Context) {
 	if ctx.Err() == nil || inCoroutine() {
 		c.mu.Lock()

@@ -19,8 +19,9 @@ import (
 // messages, because the request never waits for it.
 const maxObserverQueueLen = 64
 
-// observe sends a message to a processor in observability_mode, and lets the
-// message continue without waiting for a response.
+// observe sends the request or response with the headers h to an external
+// processor in observability_mode. The request or response continues without
+// waiting for the processor.
 func (c *session) observe(s direction, h *message.Head) filter.Action {
 	if err := c.knownObserverError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {

@@ -68,9 +68,10 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	return filter.Continue
 }
 
-// actionForError returns the filter's action after a round trip on the
-// request's goroutine has returned err, which may be nil. bodyLost is passed to
-// replyForError.
+// actionForError converts the result err of a call to the external processor,
+// which may be nil, into the filter's action. It must run on the request's
+// goroutine. bodyLost is true if only the processor has a part of the body, so
+// that the request cannot continue without it.
 func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -96,9 +97,11 @@ func (c *session) captureMetadataAndAttributes(s direction) {
 	c.attributeValues[s] = c.attributes[s].evaluate(c.x.Record, c.x.Response)
 }
 
-// newRequest returns a processing request for direction s without its payload,
-// and records that the message is being sent to the processor. Only the first
-// request of each direction has the attributes.
+// newRequest returns a new ext_proc ProcessingRequest about the HTTP request or
+// response, as selected by s. The caller adds the headers, body or trailers.
+// newRequest also records that the processor is being sent a part of that HTTP
+// message. Only the first ProcessingRequest of each direction has the
+// attributes.
 func (c *session) newRequest(s direction) *procRequest {
 	q := &procRequest{
 		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly,
@@ -141,8 +144,10 @@ func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
 	return q
 }
 
-// expectResponse returns parts[s], the field of a processing response that
-// belongs to direction s. If that field is not set, it returns a
+// expectResponse checks that the external processor's response is about the
+// expected HTTP message, and returns the matching field. The argument parts
+// holds the response's field for the request and its field for the response,
+// and s selects one of them. If that field is not set, expectResponse returns a
 // spuriousMessageError that mentions partName.
 func expectResponse[T any](c *session, s direction, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
@@ -152,9 +157,9 @@ func expectResponse[T any](c *session, s direction, partName string, parts ...*T
 	return parts[s], nil
 }
 
-// messageTimeout returns how long the processor may take to respond about
-// direction s. It returns 0, which means no timeout, in FULL_DUPLEX_STREAMED
-// mode.
+// messageTimeout returns how long the external processor may take to respond
+// about the HTTP request or response, as selected by s. It returns 0, which
+// means no timeout, in FULL_DUPLEX_STREAMED mode.
 func (c *session) messageTimeout(s direction) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
@@ -208,11 +213,11 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 	return true
 }
 
-// applyHeadersResponse applies the processor's response to the headers h. The
-// argument early is the message's body if that is already being streamed to the
-// processor. The result replaced is true if the processor replaced the whole
-// message, in which case no further parts of the message are sent to the
-// processor.
+// applyHeadersResponse applies the external processor's changes to the headers
+// h. The last argument is the body of the HTTP message if that is already being
+// streamed to the processor, and nil otherwise. The first result is true if the
+// processor replaced the whole HTTP message, in which case its body and
+// trailers are not sent to the processor.
 func (c *session) applyHeadersResponse(
 	s direction, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {

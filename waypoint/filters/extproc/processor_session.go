@@ -34,10 +34,10 @@ type (
 	procResponse = servicev3.ProcessingResponse
 )
 
-// A session is the exchange with the external processor about one request and
-// its response, over one stream. It is used by the request's goroutine and by
-// the goroutines that carry bodies, because the request and the response may be
-// in flight at the same time.
+// A session holds the communication with the external processor about one HTTP
+// request and its response, over one stream. It is used by the request's
+// goroutine and by the goroutines that carry bodies, because the request and
+// the response may be in flight at the same time.
 type session struct {
 	f *httpFilter
 	*settings
@@ -68,9 +68,9 @@ type session struct {
 	// the stream. It is nil until the proxy has closed its own side.
 	closeTimer *time.Timer
 
-	// memory reserves the processor's responses: the response that is being
-	// received, the queued responses, and bodies that replace the original
-	// bodies.
+	// responseMemory reserves the processor's responses: the response that is
+	// being received, the queued responses, and bodies that replace the
+	// original bodies.
 	responseMemory  *filter.Reservation
 	maxMessageBytes int // size limit for a processor response
 
@@ -102,8 +102,8 @@ type responseWaiter struct {
 	timedOut        bool
 }
 
-// maxQueuedBytes limits the size of the processor's responses that are waiting
-// to be forwarded. Envoy's buffers hold the same amount.
+// maxQueuedResponseBytes limits the size of the processor's responses that are
+// waiting to be forwarded. Envoy's buffers hold the same amount.
 const maxQueuedResponseBytes = 1 << 20
 
 // defaultMaxMessageBytes is gRPC's usual message size limit. A larger buffer
@@ -410,7 +410,8 @@ func (c *session) startWait(s direction, limit time.Duration, sending bool) *res
 	return w
 }
 
-// endWait undoes startWait. The caller must hold mu.
+// endWait stops waiting for a response from the external processor, and
+// releases the waiter w that startWait returned. The caller must hold c.mu.
 func (c *session) endWait(s direction, w *responseWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()

@@ -110,7 +110,8 @@ func (f *streamedBody) isHeldByProcessor() bool {
 	return f.heldByProcessor
 }
 
-// replace makes b the whole body, regardless of the original body.
+// replace discards the original body and makes b the whole body that is
+// forwarded.
 func (f *streamedBody) replace(b []byte) { f.unread, f.done, f.replaced = b, true, true }
 
 // sendLoop reads the original body and sends each chunk to the processor as it

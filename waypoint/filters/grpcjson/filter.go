@@ -9,15 +9,15 @@
 //	filter.go           configuration and filter entry points
 //	http_rules.go            HTTP rules and request matching
 //	path_template.go         path templates
-//	request.go          request conversion
+//	transcode_request.go          request conversion
 //	field_binding.go             fields that the path and the query set
-//	json.go             conversion between JSON and messages
+//	json_codec.go             conversion between JSON and messages
 //	json_to_proto.go           large JSON values, converted in parts
 //	json_to_proto_fastpath.go      a fast path for the items of large lists
 //	proto_to_json.go           large messages, converted in parts
 //	message_splitting.go            iterators over JSON and protobuf fields
 //	request_stream.go   client streaming
-//	response.go         response conversion
+//	transcode_response.go         response conversion
 //	response_stream.go  server streaming
 //
 // The filter is configured by
@@ -102,9 +102,10 @@ type httpFilter struct {
 	filter.Named
 }
 
-// A transcodedCall is a request that has matched a gRPC method. It keeps its
-// transcoder, because the method's path may select a route with a different
-// transcoder.
+// A transcodedCall is an HTTP request that has matched a gRPC method and is
+// being converted. It keeps a reference to the transcoder configuration that
+// matched. After the path is rewritten to the gRPC method's, the request may
+// use a route with a different configuration.
 type transcodedCall struct {
 	*transcoder
 	*httpRule

@@ -34,8 +34,8 @@ type codec struct {
 	marshalOptions       protojson.MarshalOptions
 	addWhitespace        bool
 	caseInsensitiveEnums bool
-	// partSize is the size in bytes above which a message is converted in
-	// parts.
+	// splitThresholdBytes is the size in bytes above which a message is
+	// converted in parts.
 	splitThresholdBytes int
 }
 
@@ -110,10 +110,10 @@ func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	return c.unmarshalOptions.Unmarshal(text, m)
 }
 
-// normalize rewrites the decoded JSON tree for a message of type d, so that
-// package protojson accepts the forms that Envoy accepts. These are a single
-// value for a list, a quoted boolean, and an enum name in another spelling.
-// Other errors are left for protojson to report.
+// normalizeJSONTree rewrites the decoded JSON tree for a message of type d, so
+// that package protojson accepts the forms that Envoy accepts. These are a
+// single value for a list, a quoted boolean, and an enum name in another
+// spelling. Other errors are left for protojson to report.
 func (c *codec) normalizeJSONTree(tree any, d protoreflect.MessageDescriptor) (err error) {
 	object, _ := tree.(map[string]any)
 	if d.ParentFile().Package() == "google.protobuf" { // well-known types have special JSON forms

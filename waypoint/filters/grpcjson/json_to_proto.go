@@ -35,9 +35,10 @@ type jsonToProtoConverter struct {
 
 var errTooDeep = errors.New("message is nested too deeply")
 
-// encodeLargeBody converts a large JSON request body to protobuf, in parts. If
-// bind is true, the fields that the path or the query also sets are stored in
-// m. All other fields are returned in encoded form.
+// encodeLargeBody converts a large JSON request body to protobuf, one piece at
+// a time to limit memory use. If the argument bind is true, the fields that the
+// URL's path or query also sets are decoded into m, so that the caller can
+// merge them. All other fields are returned in protobuf encoding.
 func (c *transcodedCall) encodeLargeBody(
 	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
 ) ([]byte, error) {
@@ -107,8 +108,9 @@ func (e *jsonToProtoConverter) encodeAtPath(d protoreflect.MessageDescriptor, p 
 	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
 }
 
-// convertMessage encodes text as a message of type d in one step. It
-// temporarily reserves cost bytes of memory.
+// convertMessage converts the JSON in text to a protobuf message of type d
+// without splitting it, and appends the encoding to the output. The argument
+// cost is the number of bytes of memory to reserve during the conversion.
 func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withReservedMemory(e.memory, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
@@ -128,7 +130,8 @@ func (e *jsonToProtoConverter) reserveOutput() error {
 	return nil
 }
 
-// convertField encodes the value of f in one step.
+// convertField converts the JSON value of the field f to protobuf without
+// splitting it, and appends the encoding to the output.
 func (e *jsonToProtoConverter) convertField(f protoreflect.FieldDescriptor, value []byte) error {
 	d, cost := f.ContainingMessage(), structureCostPerByte*len(value)
 	if isSingleString(value) {
@@ -245,8 +248,8 @@ func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value
 	return e.convertField(f, value)
 }
 
-// encodeBatches encodes the items of the list or map field f, several at a
-// time.
+// encodeRepeatedInBatches encodes the items of the list or map field f, several
+// at a time.
 func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 	f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte,
 ) error {

@@ -103,8 +103,9 @@ func isWellKnownType(d protoreflect.MessageDescriptor) bool {
 	return d.ParentFile().Package() == "google.protobuf"
 }
 
-// These constants estimate the bytes of memory that a conversion in one step
-// needs for each byte of input.
+// These constants estimate the bytes of memory that are needed for each byte of
+// input when a value is converted between JSON and protobuf without being
+// split.
 const (
 	scalarCostPerByte    = 8
 	structureCostPerByte = 100

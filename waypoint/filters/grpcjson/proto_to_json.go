@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A protoToJSONConverter converts a large protobuf message to JSON. It uses
-// package protojson to print a few occurrences of one field at a time, and
-// joins the results.
+// A protoToJSONConverter converts a large protobuf message to JSON with limited
+// memory. It uses package protojson to convert one field, or a few elements of
+// a repeated field, at a time, and joins the results.
 type protoToJSONConverter struct {
 	codec
 	memory        *filter.Reservation
@@ -111,8 +111,8 @@ func (p *protoToJSONConverter) convertMessage(
 }
 
 // convertField returns the JSON value of the field f. The argument wire holds
-// some of the field's occurrences in protobuf encoding. It returns nil if the
-// field is omitted from JSON.
+// the protobuf encoding of the field, or of some elements if it is repeated. It
+// returns nil if the field is omitted from JSON.
 func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureCostPerByte
 	if f.Message() == nil && len(wire) > 2*p.splitThresholdBytes {

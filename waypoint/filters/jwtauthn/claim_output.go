@@ -73,9 +73,10 @@ func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
 	return o, notes
 }
 
-// buildHeaders returns the headers to add to a request with the token t, as
-// alternating names and values. If a claim is not a legal header value, invalid
-// is the name of the first affected header, and the request must be rejected.
+// buildHeaders returns the headers that expose the claims of the token t to the
+// upstream, as alternating names and values. If a claim is not a legal header
+// value, the second result is the name of the first affected header, and the
+// request must be rejected.
 func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid string) {
 	if o.payloadHeader != "" {
 		v := t.encodedPayload

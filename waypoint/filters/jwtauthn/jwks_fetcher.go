@@ -121,9 +121,9 @@ func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCo
 
 var errNoKeys = errors.New("JWKS is not available")
 
-// refetchKeys returns a newer key set when the set stale lacks the key for a
-// token. It fetches the keys again if they are at least unknownKeyRefetchAge
-// old. It returns nil if there is no newer set.
+// refetchKeys tries to get a newer JWKS because the key set in the argument
+// stale has no key for a token. It fetches the keys again if they are at least
+// unknownKeyRefetchAge old. It returns nil if there is no newer set.
 func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {
@@ -140,8 +140,9 @@ func (r *jwksFetcher) refetchKeys(
 	return l.keys, nil
 }
 
-// waitForFetch waits until done is closed or the client of x disconnects. It
-// returns errNoKeys if done is nil.
+// waitForFetch waits until a JWKS fetch ends, which closes the channel done, or
+// until the client of the request x disconnects. It returns errNoKeys if the
+// channel is nil.
 func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) error {
 	if done == nil {
 		return errNoKeys

@@ -197,10 +197,10 @@ func (r *requirement) evaluateIfPresent(c *requestVerification) verifyStatus {
 	return first
 }
 
-// providerForToken parses the token text and returns the provider for its
-// issuer. If there is none, it returns the first provider, by name, that
-// accepts any issuer. On failure, it returns f.soleProvider, which may be nil,
-// and the failure status.
+// providerForToken parses a JWT and returns the provider for its issuer. If
+// there is none, it returns the first provider, by name, that accepts any
+// issuer. On failure, it returns the failure status, and also the filter's
+// provider if exactly one is configured.
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {

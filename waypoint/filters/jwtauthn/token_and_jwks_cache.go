@@ -52,10 +52,10 @@ func (r *jwksFetcher) scheduleFetch(d time.Duration) {
 // enough for about 2,000 tokens of typical size.
 const maxTokenCacheBytes = 8 << 20
 
-// A tokenCache caches verified tokens in two generations. When the current
-// generation reaches half of maxTokenCacheBytes, it replaces the previous
-// generation. A token in the previous generation is therefore evicted unless it
-// is used again. The zero value is an empty cache.
+// A tokenCache caches verified tokens in two maps, current and previous. When
+// the current map reaches half of maxTokenCacheBytes, it replaces the previous
+// map. A token in the previous map is therefore evicted unless it is used
+// again. The zero value is an empty cache.
 type tokenCache struct {
 	mu                sync.RWMutex
 	current, previous map[tokenCacheKey]*verifiedToken

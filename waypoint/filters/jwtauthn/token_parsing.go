@@ -193,9 +193,9 @@ func stringField(s *structpb.Struct, name string) (string, bool) {
 	return "", false
 }
 
-// unixTimeField returns the named field of s as Unix seconds, or 0 if the field
-// is absent. It returns the status noNumber if the field is not a number, and
-// outOfRange if the number is negative or too large.
+// unixTimeField returns the named time claim of s, such as "exp", in Unix
+// seconds, or 0 if the claim is absent. It returns notNumberStatus if the claim
+// is not a number, and outOfRangeStatus if the number is negative or too large.
 func unixTimeField(
 	s *structpb.Struct, name string, notNumberStatus, outOfRangeStatus verifyStatus,
 ) (uint64, verifyStatus) {

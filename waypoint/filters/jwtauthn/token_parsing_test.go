@@ -166,8 +166,9 @@ func TestCachedTokenSize(t *testing.T) {
 	}
 }
 
-// TestTokenCacheGenerations verifies that each cache generation holds 4 MiB,
-// and that a token that is verified again replaces its previous entry.
+// TestTokenCacheGenerations verifies that each of the token cache's two maps,
+// current and previous, holds 4 MiB. It also verifies that a token that is
+// verified again replaces its earlier entry.
 func TestTokenCacheGenerations(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {

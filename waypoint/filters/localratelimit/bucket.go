@@ -84,8 +84,8 @@ func (b *bucket) peek(now time.Duration) (remaining uint64, seconds int64) {
 	return 0, int64((next + time.Second - 1) / time.Second)
 }
 
-// isIdleSince reports whether the bucket was full at cutoff and has not been
-// used since then.
+// isIdleSince reports whether the token bucket was already full at the time
+// cutoff and no request has used it since then.
 func (b *bucket) isIdleSince(cutoff time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -61,8 +61,8 @@ func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
 	return newCompiler(o, monotonicNow, rand.Uint64N)
 }
 
-// sharedState holds the dependencies and the limiter cache that all filters
-// from one compiler share.
+// sharedFilterDeps holds the dependencies and the limiter cache that all
+// filters from one compiler share.
 type sharedFilterDeps struct {
 	deps.Deps
 	cache *limiterCache
@@ -93,7 +93,7 @@ func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uin
 	return out
 }
 
-// settings is a compiled LocalRateLimit message.
+// rateLimitSettings is a compiled LocalRateLimit message.
 type rateLimitSettings struct {
 	filter.NoteList
 	limitConfig *limitConfig
@@ -158,8 +158,9 @@ func (s *sharedFilterDeps) compile(location string, c *localv3.LocalRateLimit) (
 	return out, err
 }
 
-// compileLimitsAndHeaders compiles the fields of c that use the same messages
-// as routes, namely rate_limits and the two lists of headers to add.
+// compileLimitsAndHeaders compiles the rate_limits field of c and its two lists
+// of headers to add, and stores the results in s. These fields have the same
+// protobuf types as the corresponding fields of a route.
 func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Options) error {
 	for i, l := range c.GetRateLimits() {
 		if l.GetHitsAddend().GetIsNegativeHits() { // as in Envoy

@@ -240,8 +240,8 @@ func TestPerRouteBuckets(t *testing.T) {
 	}
 }
 
-// TestBucketsSurvivePush verifies that a recompiled filter keeps its buckets if
-// the bucket-related fields are unchanged.
+// TestBucketsSurvivePush verifies that an xDS push does not refill the token
+// buckets, as long as the fields that configure the buckets are unchanged.
 func TestBucketsSurvivePush(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)

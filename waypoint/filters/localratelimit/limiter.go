@@ -15,8 +15,8 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 )
 
-// A limitConfig holds the bucket-related part of a filter's configuration. It
-// is immutable.
+// A limitConfig holds the settings of a rate limit filter that define its token
+// buckets: the default bucket and the limits for descriptors. It is immutable.
 type limitConfig struct {
 	defaultBucketConfig  *bucketConfig // token_bucket, or nil if unset
 	alwaysConsumeDefault bool          // always_consume_default_token_bucket
@@ -35,7 +35,7 @@ type descriptorLimit struct {
 	hasWildcard bool
 }
 
-// addLimits compiles the descriptors field, given as list, into p.
+// addDescriptorLimits compiles the descriptors field, given as list, into p.
 func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
 	p.limitIndexByKey = map[string]int{}
 	for i, c := range list {
@@ -123,8 +123,9 @@ func (l *limiter) trackMemory(n int) {
 	}
 }
 
-// untrackMemory subtracts the limiter's memory from its set's total and stops
-// tracking it.
+// untrackMemory subtracts the limiter's estimated memory use from the total of
+// the [limiterSet] that contains it. Later growth of the limiter is not added
+// to that total.
 func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -265,10 +266,10 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	return l.takeDefaultToken(passed, now)
 }
 
-// takeDefaultToken takes a token from the default bucket. The argument passed
-// is the decision so far. If a token is available, takeDefaultToken returns
-// that decision, with the default bucket filled in if the decision has no
-// bucket.
+// takeDefaultToken removes one token from the default bucket and returns the
+// rate limit decision for the request. The first argument is the decision so
+// far. If a token is available, that decision is returned, and it refers to the
+// default bucket unless it already refers to another bucket.
 func (l *limiter) takeDefaultToken(passed limitDecision, now time.Duration) limitDecision {
 	if l.defaultBucket == nil {
 		return passed

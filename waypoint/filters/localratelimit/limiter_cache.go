@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A limiterCache keeps the buckets of all configurations, so that a push does
-// not refill them. A recompiled configuration finds its predecessor's limiters
-// by the filter's name or the location in the route configuration, together
-// with the bucket-related fields.
+// A limiterCache keeps the token buckets of all rate limit configurations, so
+// that an xDS push does not refill them. The cache key has two parts: the
+// filter's name or its location in the route configuration, and the fields that
+// configure the buckets. A recompiled configuration with the same key reuses
+// the existing limiters.
 type limiterCache struct {
 	filter.WeakCache[string, limiterSet]
 }
@@ -84,9 +85,10 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	return l
 }
 
-// sweep removes the idle limiters. If the remaining limiters use too much
-// memory, it also evicts some per-connection limiters, except the one whose key
-// is the argument keep. The caller must hold p.mu.
+// removeIdleLimiters deletes the idle rate limiters from the set. If the
+// remaining limiters use too much memory, it also evicts some per-connection
+// limiters. The argument keep identifies a limiter that must not be evicted.
+// The caller must hold p.mu.
 func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
 	drop := func(w limiterKey, l *limiter) {
 		delete(p.byKey, w)

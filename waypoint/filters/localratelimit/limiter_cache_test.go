@@ -66,8 +66,9 @@ func heapAlloc() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// BenchmarkNewConnection measures the first request of a connection, which
-// matches one of many limits.
+// BenchmarkNewConnection measures the cost of per-connection rate limiting for
+// the first request on a connection. The request matches one of many configured
+// limits.
 func BenchmarkNewConnection(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -79,8 +79,9 @@ func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 	return meta
 }
 
-// pushObject pushes a new Lua object that wraps data, and returns 1. The object
-// may keep the call alive.
+// pushObject pushes onto the Lua stack a new API object of the given class that
+// wraps data. It returns 1, the number of values pushed. The object may prevent
+// c from being garbage collected.
 func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), scriptCallSize).Value())
 }
@@ -101,14 +102,15 @@ func receiverData[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// receiverCall returns the script call that owns the Lua object whose method is
-// being called. The object is the stream handle or describes the handle's
-// request. receiverCall raises an error if that script call is not the running
-// one.
+// receiverCall returns the script invocation that owns the receiver (self) of
+// the current Lua method call. The receiver is the stream handle or an object
+// that describes the handle's request. receiverCall raises a Lua error if the
+// receiver belongs to an invocation other than the running one.
 func receiverCall(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
 
-// objectAccessor returns a Lua method that returns an object of the given class
-// for the same call.
+// objectGetterMethod returns the implementation of a Lua getter such as
+// connection:ssl(). The getter returns an API object of the given class, which
+// belongs to the same script invocation as the getter's receiver.
 func objectGetterMethod(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
 		c := receiverCall(t)
@@ -116,9 +118,10 @@ func objectGetterMethod(of objectClass) vm.NativeFunc {
 	}
 }
 
-// returnOptionalString returns text to the script, or no value if ok is false.
-// No value differs from nil. For example, tostring(headers:get("x")) fails for
-// a missing header, as it does in Envoy.
+// returnOptionalString returns the string text from a Lua method. If ok is
+// false, the method returns zero values, which in Lua differs from returning
+// nil. For example, tostring(headers:get("x")) fails for a missing header, as
+// it does in Envoy.
 func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0

@@ -30,7 +30,8 @@ const (
 	awaitsTrailers
 )
 
-// startStream connects the waiting script to the message body.
+// startStream arranges for the suspended script to receive the request or
+// response body chunk by chunk as it arrives.
 func (c *scriptCall) startStream() {
 	if c.state.program.changesBodies {
 		c.head.Fields.Del(header.ContentLength)
@@ -75,7 +76,8 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// close releases the script's task when the request ends.
+// close releases the Lua thread that runs the script. It is called when the
+// request ends.
 func (s *bodyStream) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// detachedCallbacks is the [filter.Callbacks] of a script that runs while a
-// body streams. Such a script may run on a goroutine other than the request's,
-// so it gets a copy of the exchange. The copy's callbacks provide only the
-// route and the trace headers.
+// detachedCallbacks implements [filter.Callbacks] for a script that runs while
+// a body streams. Such a script may not be on the request's goroutine, so it
+// works on a copy of the [filter.Exchange] that uses these callbacks. They
+// provide only the route and the trace headers.
 type detachedCallbacks struct {
 	filter.Callbacks
 	route        any
@@ -32,7 +32,9 @@ func (d *detachedCallbacks) InjectTrace(request *message.Head) {
 	}
 }
 
-// detach replaces the call's exchange and headers with copies.
+// detach replaces the request state (c.x) and the headers of the script
+// invocation with copies, so that the script can keep running outside the
+// request's goroutine.
 func (c *scriptCall) detach() {
 	x, d, traced := c.x, &detachedCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
@@ -65,18 +67,19 @@ type stateEntryKey struct {
 	namespace, key string
 }
 
-// pendingChanges holds the metadata and filter state that a script has written
-// while the body was streaming. The changes are applied to the request when the
-// response arrives and when the request ends.
+// pendingMetadataWrites holds the metadata and filter state that a script has
+// written while the body was streaming. The changes are applied to the request
+// when the response arrives and when the request ends.
 type pendingMetadataWrites struct {
 	mu      sync.Mutex
 	changes map[stateEntryKey]func(*filter.Exchange)
 }
 
-// setStateEntry sets the metadata or filter state entry with the given key by
-// calling the function apply, and charges size bytes for the entry's value. If
-// the script runs on a copy of the exchange (see [scriptCall.detach]), it also
-// queues the function for the original exchange.
+// setStateEntry writes one entry of the dynamic metadata or the filter state.
+// The callback apply performs the write, and size bytes are counted as the
+// script's memory for the value. If the script runs on a copy of the request
+// state (see [scriptCall.detach]), the callback is also queued to run on the
+// original.
 func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
@@ -94,7 +97,7 @@ func (c *scriptCall) setStateEntry(t *vm.Thread, key stateEntryKey, size int, ap
 	}
 }
 
-// applyPendingChanges updates x with the metadata and filter state that the
+// applyPendingMetadata updates x with the metadata and filter state that the
 // script has written while the body was streaming. It must be called on the
 // request's goroutine.
 func (f *httpFilter) applyPendingMetadata(x *filter.Exchange) {

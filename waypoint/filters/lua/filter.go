@@ -79,20 +79,21 @@ func (r *routeConfig) Notes() []string {
 	return r.program.unsupportedNotes
 }
 
-// A scriptCache shares a program between filters with the same name and source
-// code, so that the script's globals survive a configuration push. Two
-// extensions with the same source have different names, and therefore separate
-// globals.
+// A scriptCache lets Lua filters with the same name and source code share one
+// loaded script, so that the script's global variables survive an xDS push. Two
+// extensions with the same source have different filter names, and therefore
+// separate globals.
 type scriptCache struct {
 	deps     *deps.Deps
 	programs filter.WeakCache[scriptKey, loadedScript]
 }
 
-// A scriptKey identifies a program. Its filter field is "" for a per-route
-// script.
+// A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
+// and source code. The filter name is "" for a per-route script.
 type scriptKey struct{ filter, source string }
 
-// get returns the program for a data source, or nil if d is nil.
+// get returns the loaded Lua script for the source code in d and the given
+// filter name. It returns nil if d is nil.
 func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, error) {
 	if d == nil {
 		return nil, nil
@@ -151,8 +152,9 @@ func (f *httpFilter) Notes() (notes []string) {
 	return notes
 }
 
-// programFor returns the program and the filter context for a request. As in
-// Envoy, no script runs if the route names a script that does not exist.
+// programFor returns the Lua script to run for the request x and the
+// filter_context value to pass to it. As in Envoy, no script runs if the route
+// names a script that does not exist.
 func (f *httpFilter) programFor(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*routeConfig); {
 	case !ok:

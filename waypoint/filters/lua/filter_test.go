@@ -134,8 +134,9 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	}
 }
 
-// TestGlobalsPersist verifies that respond ends the script even inside pcall,
-// and that the globals survive both that and garbage collections.
+// TestGlobalsPersist verifies that handle:respond stops a Lua script even
+// inside pcall. It also verifies that global variables keep their values after
+// such a stop and after garbage collections.
 func TestGlobalsPersist(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
@@ -152,8 +153,8 @@ func TestGlobalsPersist(t *testing.T) {
 	}
 }
 
-// TestStatusHeaderByIndex verifies that :status behaves like the other
-// pseudo-headers.
+// TestStatusHeaderByIndex verifies that a Lua script can read the :status
+// pseudo-header with getNumValues and getAtIndex.
 func TestStatusHeaderByIndex(t *testing.T) {
 	f, _ := buildFilter(t,
 		scriptConfig(luaReportHelper+

@@ -24,7 +24,8 @@ const (
 	// circuit breaker. A script never learns the result of such a call, so
 	// dropping one cannot change a decision.
 	maxAsyncCalls = 100
-	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
+	// asyncCallOverheadBytes is the memory of a call's goroutine and stream, in
+	// bytes.
 	asyncCallOverheadBytes = 16 << 10
 	// fallbackCallTimeout applies to an HTTP call that has no timeout and is
 	// not canceled when the client disconnects.

@@ -30,11 +30,12 @@ const (
 	stepsPerBodyByte = 300
 )
 
-// A program is a script together with the Lua states that run it.
+// A loadedScript is the source code of a Lua script together with the Lua
+// interpreter states that run it.
 //
-// Like Envoy with its worker threads, a program has a fixed number of states,
-// and all requests on a connection use the same state. A request that waits for
-// a body or an HTTP call does not block other requests on its state.
+// The number of states is fixed, like the number of Envoy's worker threads, and
+// all requests on a connection use the same state. A request that waits for a
+// body or an HTTP call does not block other requests on its state.
 type loadedScript struct {
 	source                      string
 	deps                        *deps.Deps
@@ -51,14 +52,14 @@ type loadedScript struct {
 	luaStates    []lazyLuaState
 }
 
-// A stateSlot holds a Lua state, which is created when a request first needs
+// A lazyLuaState holds a Lua state, which is created when a request first needs
 // it.
 type lazyLuaState struct {
 	loadMu sync.Mutex
 	state  atomic.Pointer[scriptState]
 }
 
-// newProgram returns a program for source. It validates the script by running
+// newProgram loads the Lua script in source. It validates the script by running
 // its top-level code once.
 func newProgram(source string, o *deps.Deps) (*loadedScript, error) {
 	if len(source) > maxSourceBytes {
@@ -112,8 +113,9 @@ func (p *loadedScript) loadStateSlot(slot *lazyLuaState) error {
 	return err
 }
 
-// noteUnsupported adds a note to the program if r refers to an unsupported
-// feature.
+// noteUnsupported records a message for the unsupported-configuration report if
+// r, a name that the script uses, is a feature that this proxy does not
+// support.
 func (p *loadedScript) noteUnsupported(r vm.UndeclaredReference) {
 	const maxNotes = 20
 	problem := r.Unsupported()

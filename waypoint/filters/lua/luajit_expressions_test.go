@@ -39,8 +39,8 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 	}
 }
 
-// FuzzText verifies that no subject string or pattern that a client chooses
-// causes an internal error.
+// FuzzText verifies that Lua's string functions never cause an internal
+// interpreter error, whichever input string and pattern a client supplies.
 func FuzzText(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"},

@@ -26,14 +26,15 @@ func (a *memoryAccount) capacity() int64 {
 	return a.budget.HoldCapacity()
 }
 
-// limit returns the maximum number of bytes that the script may use at one
-// time. The limit leaves a quarter of the capacity for other Services.
+// maxScriptBytes returns the maximum number of bytes that one script may use at
+// a time. It leaves a quarter of the memory available to filters for other
+// Services.
 func (a *memoryAccount) maxScriptBytes() int64 { return a.capacity() / 4 * 3 }
 
-// retainedLimit returns the maximum number of bytes that the globals of one Lua
-// state may keep between requests, given the script's number of states. It is
-// lower than [memoryAccount.limit], so that a script that leaks does not starve
-// other scripts permanently.
+// maxGlobalsBytes returns the maximum number of bytes that the globals of one
+// Lua state may keep between requests, given the script's number of states. It
+// is lower than [memoryAccount.maxScriptBytes], so that a script that leaks
+// does not starve other scripts permanently.
 func (a *memoryAccount) maxGlobalsBytes(states int) int {
 	return max(int(a.capacity())/2/states, 1<<20)
 }

@@ -109,9 +109,9 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 	}
 }
 
-// TestGuardScansLargeBody verifies that the step limit grows with the body, so
-// that a client cannot disable a script that inspects bodies by padding its
-// body.
+// TestGuardScansLargeBody verifies that a script's limit on execution steps
+// grows with the body size. Otherwise a client could pad its body to disable a
+// script that inspects bodies.
 func TestGuardScansLargeBody(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()
@@ -136,8 +136,8 @@ func TestSparseTablesAreSmall(t *testing.T) {
 	}
 }
 
-// TestReplacedBodyIsReserved verifies that a body that the script has set stays
-// reserved until the request ends.
+// TestReplacedBodyIsReserved verifies that the memory of a body that a script
+// has replaced counts against the memory budget until the request ends.
 func TestReplacedBodyIsReserved(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
@@ -152,9 +152,9 @@ func TestReplacedBodyIsReserved(t *testing.T) {
 	}
 }
 
-// TestWaitingScriptsShareTheBudget verifies that slow uploads that a script
-// accumulates share its budget. Uploads that do not fit fail, and all memory is
-// released in the end.
+// TestWaitingScriptsShareTheBudget verifies that all slow uploads that one
+// script buffers count against the same memory limit. Uploads that do not fit
+// fail, and all memory is released in the end.
 func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local chunks = {}
@@ -216,8 +216,9 @@ func TestLeakResetsTheState(t *testing.T) {
 	}
 }
 
-// TestGlobalsSurviveALimit verifies that a client cannot reset a script's
-// counters by exceeding a limit.
+// TestGlobalsSurviveALimit verifies that a script keeps its global variables
+// when a request exceeds a resource limit. Otherwise a client could reset the
+// script's counters.
 func TestGlobalsSurviveALimit(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `n = 0 function envoy_on_request(h)
 		n = n + 1

@@ -89,8 +89,9 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 	return action
 }
 
-// closeTask closes the call's Lua task, which ended with err. If that resets
-// the Lua state, the request does not fail, because its script has already run.
+// closeTask closes the Lua thread that ran this script invocation, which ended
+// with the error err. Closing it may reset the Lua state. The request does not
+// fail in that case, because its script has already run.
 func (c *scriptCall) closeTask(err error) {
 	if err := c.state.closeTask(c.luaThread, err); err != nil {
 		c.filter.errors.Inc()
@@ -118,8 +119,9 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 	return yielded, err
 }
 
-// unreservedBytes is the number of bytes that a script may add to a request
-// without a reservation. The fixed memory cost of a request covers that much.
+// maxUnreservedBytes is the number of bytes that a script may add to a request
+// without reserving them from the memory budget. The fixed amount that the
+// proxy reserves for every request already covers them.
 const maxUnreservedBytes = 4 << 10
 
 // applyResult applies the script's changes or its error err to the request, and
@@ -192,9 +194,9 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkScope returns c if it is the call that t is running, and otherwise
-// raises the same error as Envoy. The objects of one call are invalid in any
-// other call.
+// checkScope verifies that c is the script invocation that the Lua thread t is
+// running, and returns c. Otherwise it raises the same Lua error as Envoy,
+// because an API object is valid only during the invocation that created it.
 func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")

@@ -85,8 +85,8 @@ func statsMethods() vm.Library {
 	}
 }
 
-// amountArg returns the argument by which a metric changes. It raises an error
-// if the argument is negative.
+// metricDeltaArg returns the argument by which a metric changes. It raises an
+// error if the argument is negative.
 func metricDeltaArg(t *vm.Thread) int64 {
 	n := int64(t.CheckNumber(2))
 	if n < 0 {

@@ -64,8 +64,10 @@ func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
 	return s.NewTask(c)
 }
 
-// closeTask closes a task that ended with err. If the script's globals have
-// outgrown their memory limit, it retires the state and returns an error.
+// closeTask closes the Lua thread of one script invocation, which ended with
+// the error err. If the script's global variables now exceed their memory
+// limit, it returns an error and prevents further invocations on this Lua
+// state.
 func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseTask(task)
 	p := s.program

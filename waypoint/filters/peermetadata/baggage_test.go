@@ -72,8 +72,9 @@ func TestDiscoveryByBaggage(t *testing.T) {
 	}
 }
 
-// TestBaggagePropagation verifies that the proxy advertises its workload in
-// requests and responses as configured, in the same format as Istio's proxy.
+// TestBaggagePropagation verifies that the proxy describes its own workload in
+// the baggage header of requests and responses when configured to. The header
+// must have the format that Istio's proxy uses.
 func TestBaggagePropagation(t *testing.T) {
 	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
 	ParseJSON(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",

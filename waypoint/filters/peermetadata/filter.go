@@ -115,9 +115,10 @@ func (r *configReader) field(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// supportedMethods returns the peer discovery or propagation methods in the
-// named list field, in their configured order. Only the methods listed in the
-// argument known are returned. It records a note for each other method.
+// readPeerMethods returns the peer discovery or propagation methods that the
+// list field with the given name configures, in order. The remaining arguments
+// name the supported methods. Any other method is skipped and recorded as
+// unsupported configuration.
 func (r *configReader) readPeerMethods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
@@ -131,8 +132,8 @@ func (r *configReader) readPeerMethods(name string, known ...string) (list []str
 	return list
 }
 
-// collectNotes returns the recorded notes and a note for each field that was
-// never read, in sorted order.
+// collectNotes returns the sorted warnings about unsupported configuration.
+// They include a warning for each field that was never read.
 func (r *configReader) collectNotes() []string {
 	for name := range r.fields {
 		if !slices.Contains(r.consumedFields, name) {

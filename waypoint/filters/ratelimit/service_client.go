@@ -27,16 +27,16 @@ type limitQuery struct {
 	domain      string
 	descriptors []route.Descriptor
 	cluster     string // the request's upstream cluster
-	// hasOtherPhaseLimits is true if some limits were skipped because they
-	// apply in the other phase. The two phases are the start of the request
-	// and, with apply_on_stream_done, its end.
+	// skippedLimitsOfOtherPhase is true if some limits were skipped because
+	// they apply in the other phase. The two phases are the start of the
+	// request and, with apply_on_stream_done, its end.
 	skippedLimitsOfOtherPhase bool
 }
 
-// buildQuery generates the descriptors for the request x. If done is true, it
-// uses only the limits with apply_on_stream_done, and otherwise only the other
-// limits. The query is empty if the request is not forwarded or its cluster
-// does not exist.
+// buildQuery generates the descriptors to send to the rate limit service for
+// the request x. The boolean argument selects the limits: those with
+// apply_on_stream_done if it is true, and all others if it is false. The query
+// is empty if the request is not forwarded or its cluster does not exist.
 func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	r, clusterName := x.Route()
 	matched, _ := r.(*route.Route)
@@ -172,11 +172,11 @@ func (f *httpFilter) headersToAdd(
 	return append(list, f.rateLimitHeaders(a.GetStatuses(), descriptors)...)
 }
 
-// limitHeaders returns the x-ratelimit-* headers
+// rateLimitHeaders returns the x-ratelimit-* headers
 // (draft-polli-ratelimit-headers-03). They describe the limit with the fewest
 // remaining requests and list every limit that may be disclosed to clients.
-// limitHeaders returns nil if the limit with the fewest remaining requests may
-// not be disclosed.
+// rateLimitHeaders returns nil if the limit with the fewest remaining requests
+// may not be disclosed.
 func (f *httpFilter) rateLimitHeaders(
 	statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor,
 ) []string {

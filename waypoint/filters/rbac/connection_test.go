@@ -23,9 +23,10 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// TestConnectionRecordsDecision verifies that a connection records the policy's
-// decision. It also records a reason if the connection is denied or if
-// telemetry needs one.
+// TestConnectionRecordsDecision verifies that the network RBAC filter writes
+// its decision to the connection's telemetry record. The record also includes a
+// reason if the connection is denied or if telemetry is configured to report
+// one.
 func TestConnectionRecordsDecision(t *testing.T) {
 	port := func(action, p string) string {
 		return `"rules":` +
@@ -233,9 +234,10 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 	}
 }
 
-// TestStatPrefixAndPolicyTiming verifies that counter names include the
-// connection manager's prefix. It also verifies that policy evaluation is timed
-// only if telemetry needs it, and that the time spans all policy filters.
+// TestStatPrefixAndPolicyTiming verifies that RBAC counter names include the
+// HTTP connection manager's stat prefix. It also verifies that the time spent
+// evaluating policies is measured only if telemetry reports it, and that it
+// covers all RBAC filters of the request.
 func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
 	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n",

@@ -13,10 +13,11 @@ import (
 // that the ext_authz filter checks, and that filter reports the result.
 const extAuthzStatPrefix = "istio_ext_authz_"
 
-// NewCustomOutcome returns the outcome of a CUSTOM policy, for which an
-// external service makes the decision. It is counted in decisions like the
-// outcome of any other policy. decisions may be nil. If dryRun is true, the
-// outcome is only reported and has no effect on the request.
+// NewCustomOutcome returns a [PolicyOutcome] that represents one result of a
+// CUSTOM authorization policy, for which an external service makes the
+// decision. The outcome is counted in the given decision metric, which may be
+// nil. If dryRun is true, the outcome is only reported and has no effect on the
+// request.
 //
 // Call NewCustomOutcome once for each policy and result, and reuse the returned
 // value.
@@ -33,9 +34,10 @@ func NewCustomOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.De
 	return v
 }
 
-// RecordRequest counts the outcome v for the request x, writes it to the
-// request's telemetry record, and logs it if it is a denial. The record
-// describes only enforced decisions, so a dry-run outcome is not written to it.
+// RecordRequest reports the authorization outcome v for the request x. It
+// increments the decision metric, logs a denial, and stores the outcome in the
+// request's telemetry record. A dry-run outcome is not stored there, because
+// that record describes only enforced decisions.
 func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *PolicyOutcome, reason string) {
 	if v.record(&x.Record.Authz, reason); !v.Allowed {
 		q := newRequestQuery(x)
@@ -53,8 +55,9 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason strin
 	}
 }
 
-// record counts v in the decision metric. Unless v is a dry run, it also stores
-// v and reason in the given authorization part of a telemetry record.
+// record increments the authorization decision metric for v. Unless v is a dry
+// run, it also stores v and reason in the given [telemetry.Authz], from which
+// logs and metrics read them.
 func (v *PolicyOutcome) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {

@@ -23,9 +23,10 @@ type decisionCounters struct {
 	perPolicy [2]map[string]*metrics.Counter
 }
 
-// newDecisionCounters creates the counters for one policy set. Their names
-// start with base, prefix and shadow. A dot is appended to a non-empty prefix
-// that does not end in one.
+// newDecisionCounters creates the counters of allowed and denied requests for
+// one policy set. Each counter name starts with the three string arguments,
+// concatenated in order. A dot is appended to a non-empty prefix that does not
+// end in one.
 func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *decisionCounters {
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."

@@ -32,7 +32,7 @@ type DenialLogger struct {
 }
 
 const (
-	// maxClausesPerReason limits the number of policy clauses that are
+	// maxClausesPerExplanation limits the number of policy clauses that are
 	// evaluated to explain one decision. It is enough for a few hundred typical
 	// rules.
 	maxClausesPerExplanation = 1000
@@ -40,8 +40,9 @@ const (
 	// for explanations. At half a microsecond per clause, that is 5% of one
 	// CPU.
 	clausesPerSecond = 100_000
-	// reasonBaseCost is the fixed cost of one explanation, measured in clauses.
-	// Formatting the sentence takes as long as evaluating that many clauses.
+	// explanationBaseCost is the fixed cost of one explanation, measured in
+	// clauses. Formatting the sentence takes as long as evaluating that many
+	// clauses.
 	explanationBaseCost = 20
 )
 
@@ -49,8 +50,9 @@ const (
 // nil, decisions are still explained but denials are not logged.
 func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{events: events} }
 
-// explainDecision returns a sentence that explains the decision of set for q.
-// It returns "" if the CPU budget for explanations is exhausted.
+// explainDecision returns a sentence that explains why the given policy set
+// allows or denies the request or connection q. Explanations are rate limited
+// to save CPU time, and it returns "" if that limit has been reached.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
 	clauses := d.clauseBudget.take(now, clausesPerSecond,
@@ -89,8 +91,9 @@ var denialMessages = [2][2]string{
 }
 
 // logDenial logs that the request or connection q was denied with the outcome
-// v. If reason is empty and the policy set is non-nil, the reason is computed
-// from the policy set, but only if the event log needs a new line.
+// v. If reason is empty and a policy set is given, logDenial derives the reason
+// from the policies. It skips that work if the denial is merged into an
+// existing log line.
 func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return

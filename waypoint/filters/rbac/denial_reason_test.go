@@ -32,9 +32,10 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	return f.Enforced
 }
 
-// TestReasonClauseLimits verifies that an explanation evaluates at most 1,000
-// clauses, and no more than the remaining budget. If that is not enough, the
-// reason only names the policy.
+// TestReasonClauseLimits verifies that explaining a denial evaluates at most
+// 1,000 policy conditions, and no more than the rate limit for explanations
+// currently allows. If that is not enough, the logged reason only names the
+// policy.
 func TestReasonClauseLimits(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
@@ -62,8 +63,9 @@ func TestReasonClauseLimits(t *testing.T) {
 	}
 }
 
-// TestReasonBudgetCost verifies that an explanation is charged reasonBaseCost
-// plus the clauses that it evaluated.
+// TestReasonBudgetCost verifies how many tokens explaining a denial takes from
+// the rate limiter for explanations: a fixed base cost, plus one for each
+// policy condition evaluated.
 func TestReasonBudgetCost(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newRequestQuery(filtertest.New("GET", "/"))
@@ -76,9 +78,9 @@ func TestReasonBudgetCost(t *testing.T) {
 	}
 }
 
-// TestTokenBucket verifies that the bucket starts full and holds two seconds'
-// worth of tokens. It must also handle requests that reach it in a different
-// order than they started.
+// TestTokenBucket verifies that the token bucket starts full and holds two
+// seconds' worth of tokens. It must also accept timestamps that are out of
+// order, because requests pass their start time.
 func TestTokenBucket(t *testing.T) {
 	var l tokenBucket
 	for _, step := range []struct {

@@ -134,8 +134,9 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 	return &routeConfig{newPolicySets(compiled, o.Decisions)}, nil
 }
 
-// policySets holds the enforced and the shadow policy set of one RBAC
-// configuration, together with their precomputed outcomes.
+// policySets holds the enforced policies and the shadow (not enforced) policies
+// of one RBAC configuration. For each set, it also holds the precomputed data
+// for reporting every possible decision.
 type policySets struct {
 	*rules.Filter
 	enforcedOutcomes, shadowOutcomes *outcomeTable
@@ -170,7 +171,7 @@ func (p policySets) Policies() (names []string) {
 	return names
 }
 
-// resultMetadataValues holds the metadata values for a denied and for an
+// decisionMetadataValues holds the metadata values for a denied and for an
 // allowed request, in that order.
 var decisionMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
@@ -194,8 +195,8 @@ func boolToIndex(b bool) int {
 	return 0
 }
 
-// filterBase is the part that the HTTP and the network filter share. It counts,
-// logs and audits decisions.
+// rbacFilterCore is the part that the HTTP and the network RBAC filter share.
+// It counts, logs and audits authorization decisions.
 type rbacFilterCore struct {
 	policySets
 	filter.Named
@@ -204,8 +205,8 @@ type rbacFilterCore struct {
 	denials                          *DenialLogger
 }
 
-// newFilterBase returns a filterBase for the compiled rules f. The names of its
-// counters start with base.
+// newFilterBase returns a rbacFilterCore for the compiled rules f. The names of
+// its counters start with base.
 func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
 	base += "rbac."
 	return rbacFilterCore{
@@ -215,10 +216,11 @@ func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) r
 	}
 }
 
-// evaluateShadowRules evaluates the shadow rules of p and writes the result to
-// the metadata m. The metadata and Envoy's counters show the result of the
-// shadow rules in isolation. The log and the decision metric show only the
-// denials that enforcing the rules would cause.
+// evaluateShadowRules evaluates the shadow (not enforced) RBAC rules of p and
+// writes the result to the dynamic metadata m. The metadata and Envoy's
+// counters show the result of the shadow rules alone. The log and the decision
+// metric show a denial only if enforcing those rules, in addition to the
+// enforced ones, would deny the request.
 func (j *rbacFilterCore) evaluateShadowRules(
 	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
 ) {
@@ -237,7 +239,7 @@ func (j *rbacFilterCore) evaluateShadowRules(
 	}
 }
 
-// enforcedAllowMatches reports whether an enforced ALLOW policy allows a
+// isAllowedByEnforcedPolicy reports whether an enforced ALLOW policy allows a
 // request that no dry-run ALLOW policy matches. ALLOW policies are additive, so
 // such a request would still be allowed if the dry-run policies were enforced.
 func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Decision) bool {
@@ -248,10 +250,11 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Deci
 	return d.Action == authz.Allow && d.Allowed
 }
 
-// recordDecision counts and audits the decision d of the enforced rules of p,
-// and writes its outcome v to the authorization part of the telemetry record.
-// It adds an explanation for a denial, and also for a matched policy if the
-// argument wanted includes reasons.
+// recordDecision reports the decision d that the enforced RBAC rules of p have
+// made. It updates the counters, writes the audit log, and stores the outcome v
+// in the request's telemetry. A denial always gets an explanation. Any other
+// match of a policy gets one only if the telemetry details argument requests
+// reasons.
 func (j *rbacFilterCore) recordDecision(
 	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
 	wanted telemetry.Details,

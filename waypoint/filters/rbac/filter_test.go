@@ -107,8 +107,8 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	}
 }
 
-// TestPathParameters verifies that policies ignore path parameters if routes
-// do, because /admin;x is then served as /admin.
+// TestPathParameters verifies that RBAC policies ignore path parameters (";x")
+// when routing ignores them, because /admin;x is then served as /admin.
 func TestPathParameters(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
 		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
@@ -211,10 +211,9 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 	}
 }
 
-// TestAttributes verifies an RBAC rule for each request attribute. Each case
-// has two functions that modify a request: the rule must match after the
-// function "change", and must not match after the function "mismatch". A nil
-// function leaves the request unmodified.
+// TestAttributes verifies that RBAC rules can match on each request attribute.
+// Each case has one function that makes a request match its rule and one that
+// makes it not match. A nil function leaves the request unmodified.
 func TestAttributes(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {

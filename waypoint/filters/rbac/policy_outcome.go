@@ -38,9 +38,10 @@ type PolicyOutcome struct {
 	counter         *metrics.Counter
 }
 
-// newOutcomeTable returns the precomputed outcomes of a policy set, or nil if
-// the set is nil. For each outcome, it registers a series in the decision
-// metric counts. The series are released when the table is garbage collected.
+// newOutcomeTable precomputes a [PolicyOutcome] for every decision that the
+// policy set can make. It returns nil if the set is nil. Each outcome gets a
+// time series in the given decision metric. The series are released when the
+// table is garbage collected.
 func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *outcomeTable {
 	if set == nil {
 		return nil
@@ -104,11 +105,11 @@ func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOu
 	return d, v
 }
 
-// shouldReplace reports whether v should replace current as the recorded
-// outcome of a request that passes through several RBAC filters. A denial is
-// always recorded. Otherwise, a policy that allowed the request takes
-// precedence over an outcome in which no policy matched. Outcomes of LOG rules
-// are not recorded, because they decide nothing.
+// shouldReplace reports whether the outcome v should overwrite the outcome that
+// an earlier RBAC filter has stored in the request's telemetry. A denial always
+// does. Otherwise, a policy that allowed the request takes precedence over an
+// outcome in which no policy matched. Outcomes of LOG rules are never stored,
+// because they decide nothing.
 func (v *PolicyOutcome) shouldReplace(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

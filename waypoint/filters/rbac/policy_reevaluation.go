@@ -17,14 +17,17 @@ var (
 	_ filter.Policy = (*networkFilter)(nil)
 )
 
-// MarksRequests implements [filter.Policy]. Shadow rules other than Istio's dry
-// runs are assumed to select requests for a later filter.
+// MarksRequests implements [filter.Policy]. It reports whether the filter
+// writes metadata that a later filter, such as ext_authz, may use to select
+// requests. That is assumed for all shadow rules except those of Istio's
+// dry-run policies.
 func (j *rbacFilterCore) MarksRequests() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunPrefix)
 }
 
-// Reevaluate implements [filter.Policy]. It logs a denial, so that the operator
-// can see why a stream or session was reset.
+// Reevaluate implements [filter.Policy]. It evaluates the filter's policies
+// again for a stream or TCP session that is already open. It logs a denial, so
+// that the operator can see why the stream or session was reset.
 func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true

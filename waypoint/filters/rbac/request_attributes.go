@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An authzQuery presents an HTTP request or a connection to package authz.
-// Queries are pooled, so that making a decision does not allocate.
+// An authzQuery gives the policy engine in package authz access to the
+// attributes of an HTTP request or a connection. Values are pooled, so that
+// making an authorization decision does not allocate.
 type authzQuery struct {
 	request   authz.Request
 	exchange  *filter.Exchange // nil for a connection
@@ -21,7 +22,7 @@ type authzQuery struct {
 	uriSANBuf [1]string
 
 	// These fields record which attributes a decision depended on. See
-	// [filterBase.Reevaluate].
+	// [rbacFilterCore.Reevaluate].
 	usedFilterOutput  bool // headers, dynamic metadata or custom filter state
 	usedRouteMetadata bool // the route's metadata
 }
@@ -74,8 +75,9 @@ func newConnQuery(c *filter.Conn) *authzQuery {
 	return q
 }
 
-// Allows reports whether chain allows the request. It counts and logs nothing,
-// so other filters can use a policy as a match condition.
+// Allows reports whether the given chain of authorization policies allows the
+// request x. It updates no metrics and logs nothing, so other filters can use a
+// policy as a match condition.
 func Allows(chain authz.Chain, x *filter.Exchange) bool {
 	q := newRequestQuery(x)
 	defer q.release()

@@ -86,17 +86,18 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 	})
 }
 
-// addressKeys lists the keys for which Envoy has a factory that parses the
-// value as an address. A value that is not an address is not set.
+// addressKeys lists the filter state keys whose value Envoy parses as an
+// address. If the value is not a valid address, the key is not set.
 var addressKeys = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringFactories lists the factories that store the value as a string. In
-// Envoy, the hashable ones also affect the choice of an upstream connection.
-// That is unnecessary here, because tunnels never share an inner connection.
+// stringFactories lists the values of factory_key for which Envoy stores a
+// filter state value as a string. In Envoy, hashable strings also affect which
+// upstream connection is reused. That is unnecessary here, because tunnels
+// never share an inner connection.
 var stringFactories = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
@@ -105,7 +106,7 @@ var stringFactories = map[string]bool{
 // other value is not set.
 const boolFactoryName = "envoy.bool"
 
-// A stateValue is a compiled FilterStateValue.
+// A filterStateEntry is a compiled FilterStateValue.
 type filterStateEntry struct {
 	key       string
 	format    *format.Format
@@ -152,8 +153,8 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 	return e, nil
 }
 
-// A stateAction is the change that evaluating a [stateValue] makes to its
-// filter state key.
+// A filterStateAction is the change that evaluating a [filterStateEntry] makes
+// to its filter state key.
 type filterStateAction uint8
 
 const (
@@ -164,10 +165,10 @@ const (
 	actionKeep
 )
 
-// eval computes the filter state value from the telemetry record r and returns
-// it with the action to take. Most values equal a string that the request or
-// connection already has, so eval converts the formatted bytes with the
-// function intern to avoid an allocation.
+// eval computes a filter state value from the request attributes in r. It
+// returns the value and whether to set, remove or keep the key. The callback
+// converts the formatted bytes to a string. It can avoid an allocation, because
+// most values equal a string that the request or connection already has.
 func (e *filterStateEntry) eval(r *telemetry.Record, intern func([]byte) string) (text string, o filterStateAction) {
 	buf := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(buf)

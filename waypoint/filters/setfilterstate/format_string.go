@@ -8,9 +8,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// compileFormat compiles the text forms of a SubstitutionFormatString. It
-// ignores the formatters list, because any operator that a formatter would add
-// is either built in or rejected.
+// compileFormat compiles a SubstitutionFormatString that is given as text. It
+// ignores the formatters field, because every %OPERATOR% that such an extension
+// could add is either built in or rejected.
 func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (*format.Format, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
 	// An unknown operator must be an error, because its empty value could be

@@ -21,7 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// HTTP returns the compiler of the HTTP filter, which reports to mesh.
+// HTTP returns the compiler of the istio.stats HTTP filter. The filter records
+// Istio's standard metrics in the given [metrics.Mesh].
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
@@ -31,7 +32,8 @@ func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// Network returns the compiler of the network filter, which reports to mesh.
+// Network returns the compiler of the istio.stats network filter. The filter
+// records Istio's standard TCP metrics in the given [metrics.Mesh].
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
 		chain, notes := mesh.Chain(c)
@@ -59,8 +61,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Response arranges for a tracked gRPC stream's label expressions to be
-// evaluated when the response body starts.
+// Response arranges for the CEL expressions of custom metric labels to be
+// evaluated when the response body of a gRPC stream starts.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if s, ok := x.Local(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
@@ -111,8 +113,9 @@ func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 // Interval returns the configured tcp_reporting_duration.
 func (f *networkFilter) Interval() time.Duration { return f.chainMetrics.ReportingInterval() }
 
-// Report updates the metrics of the TCP session that r describes. A session is
-// counted as opened at its first report, whatever the phase of that report.
+// Report updates the TCP metrics from the telemetry record r of a session. The
+// first call for a session counts it as opened, regardless of the phase
+// argument.
 func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	k := sessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()

@@ -11,10 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// A streamTracker holds a filter's in-flight gRPC requests. At each reporting
-// interval it reports the messages of all of them, so that a stream that lasts
-// for days appears in rates even if it is idle at that moment. Its timer runs
-// only while there are streams.
+// A streamTracker holds the in-flight gRPC requests of one stats filter. At
+// each reporting interval, it adds their new messages to the message count
+// metrics. A stream that lasts for days therefore shows up in rates while it is
+// open, even if it is idle when the interval ends. The timer runs only while
+// there are streams.
 type streamTracker struct {
 	chainMetrics *metrics.Chain
 	shards       [8]streamShard
@@ -101,10 +102,11 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// Data evaluates the label expressions at the first chunk of the response, in
-// case the response lasts long. They are evaluated only once, so all messages
-// of a stream have the same labels. Only the request's goroutine calls Data,
-// because an expression may read any attribute of the request.
+// Data evaluates the CEL expressions of custom metric labels when the first
+// chunk of the response arrives, so that a long stream can be reported before
+// it ends. They are evaluated only once, so all messages of a stream have the
+// same labels. Only the request's goroutine calls Data, because an expression
+// may read any attribute of the request.
 func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.labelsEvaluated {
 		return p, nil
@@ -117,8 +119,9 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// untrack reports the messages of s that have not been reported yet, given the
-// final totals, and returns s to the pool.
+// untrack stops tracking the finished gRPC stream s and returns it to the pool.
+// The last two arguments are the stream's total request and response message
+// counts. Messages that have not been reported yet are added to the metrics.
 func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, responses uint64) {
 	sh := &t.shards[s.shard]
 	sh.mu.Lock()
@@ -180,8 +183,8 @@ func (t *streamTracker) tick() {
 	}
 }
 
-// reportAll reports the new messages of all tracked streams. It returns false
-// if there are no streams.
+// reportAllStreams reports the new messages of all tracked streams. It returns
+// false if there are no streams.
 func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 	for i := range t.shards {
 		sh := &t.shards[i]
@@ -198,7 +201,8 @@ func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	requests, responses := s.messageCounts.Requests.Load(), s.messageCounts.Responses.Load()
 	switch {
-	case s.messageCounts.Generation.Load() != s.countsGeneration: // finished; untrack will report the rest
+	case s.messageCounts.Generation.Load() != s.countsGeneration:
+		// finished; untrack will report the rest.
 		return
 	case !s.forwarded.Load() || !s.labelsEvaluated:
 		return

@@ -116,9 +116,9 @@ func hostFunctions() map[string]hostFunction {
 	}
 }
 
-// linkHostFunctions provides the host functions that the module code imports
-// from "env". An unknown function is linked to a stub that returns
-// statusUnimplemented and records the call.
+// linkHostFunctions registers with the runtime r the Proxy-Wasm host functions
+// that the compiled module imports from "env". An unknown function is linked to
+// a stub that returns statusUnimplemented and records the call.
 func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 	known := hostFunctions()
 	b := r.NewHostModuleBuilder("env")

@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A pluginBody streams a request or response body through a plugin. It reads
-// from source, and yields the bytes that the plugin has let continue.
+// A pluginBody streams a request or response body through a Wasm plugin. It
+// passes each chunk of the original body to the plugin. Read returns the bytes
+// that the plugin has allowed to continue.
 type pluginBody struct {
 	stream    *streamContext
 	direction int
@@ -67,10 +68,10 @@ type readResult struct {
 	err   error
 }
 
-// waitForChunk reads the next chunk, of up to size bytes, from the source.
-// While the plugin has paused the message, it may resume or end the message
-// before a chunk arrives. waitForChunk then updates b.ready or b.err and
-// returns false.
+// waitForChunk reads the next chunk of the original body, up to size bytes. If
+// the plugin has paused the body, it may resume or abort it before a chunk
+// arrives. In that case waitForChunk makes the buffered bytes readable or sets
+// b.err, and returns false.
 func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	read := func() readResult {
 		chunk := make([]byte, min(size, message.LargeChunkSize))
@@ -164,9 +165,9 @@ func (b *pluginBody) releasePaused() {
 	b.pausedBytes, b.holdsHeaders = nil, false
 }
 
-// invokeBodyCallbacks calls the plugin with the paused bytes followed by chunk.
-// If last is true, it also passes any trailers. It returns an error if the body
-// must be aborted.
+// invokeBodyCallbacks passes body data to the Wasm plugin: the bytes that were
+// buffered while it was paused, followed by the new chunk. For the last chunk,
+// it also passes any trailers. It returns an error if the body must be aborted.
 func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {

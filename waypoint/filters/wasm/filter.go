@@ -140,9 +140,9 @@ type httpFilter struct {
 // Notes lists the unimplemented host functions that the plugin has called.
 func (f *httpFilter) Notes() []string { return f.plugin.module.unimplementedFuncNotes() }
 
-// Pending returns a [filter.Pending] that completes when the plugin calls
-// another unimplemented host function. The configuration is then compiled
-// again, which reports the new notes.
+// Pending returns a notification that fires when the Wasm plugin calls an
+// unimplemented host function for the first time. The proxy then compiles the
+// configuration again, so that the function is reported as unsupported.
 func (f *httpFilter) Pending() *filter.Pending {
 	m := f.plugin.module
 	known := m.unimplementedCount.Load()
@@ -162,8 +162,9 @@ func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 	return name, ok
 }
 
-// compileExtension returns the filter for the compiled-in extension with the
-// given name, configured by plugin.
+// compileExtension returns the filter for a Go extension that is built into the
+// binary and selected by a WasmPlugin's image URL. The first argument is the
+// filter's name, and the second is the extension's name.
 func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {

@@ -45,7 +45,7 @@ const (
 	maxUnsentBytes    = 4 << 20
 )
 
-// opaqueMessage wraps the serialized message b so that it can be sent
+// wrapSerializedMessage wraps the serialized message b so that it can be sent
 // unchanged. All its fields are parsed as unknown fields, which protobuf
 // preserves.
 func wrapSerializedMessage(b []byte) (proto.Message, error) {
@@ -53,8 +53,8 @@ func wrapSerializedMessage(b []byte) (proto.Message, error) {
 	return m, proto.Unmarshal(b, m)
 }
 
-// receiveOpaque calls read to receive a message from the service, and returns
-// the message in serialized form.
+// receiveSerializedMessage receives one message from a gRPC service through the
+// given callback, and returns its serialized bytes.
 func receiveSerializedMessage(read func(proto.Message) error) ([]byte, error) {
 	m := &emptypb.Empty{}
 	err := read(m)
@@ -130,7 +130,7 @@ func finalGRPCResult(ctx context.Context, err error) *calloutResult {
 	return &calloutResult{status: 14, statusMessage: err.Error()}
 }
 
-// grpcStream implements proxy_grpc_stream, which opens a gRPC stream.
+// openGRPCStream implements proxy_grpc_stream, which opens a gRPC stream.
 func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 	service, method, got := parseGRPCTarget(in, a)
 	if got != statusOK {
@@ -201,9 +201,10 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 	in.deliverGRPCClose(token, end)
 }
 
-// deliverGRPCEvent calls the plugin's callback e for the gRPC call with the
-// given token, unless the plugin has canceled the call. n is the callback's
-// last argument. If last is true, no further events are delivered for the call.
+// deliverGRPCEvent invokes the plugin's callback e for an event on the gRPC
+// call that token identifies. It does nothing if the plugin has canceled the
+// call. n is passed as the callback's final argument. The boolean argument
+// marks the call's final event, after which no more are delivered.
 func (in *moduleInstance) deliverGRPCEvent(token uint64, last bool, a *calloutResult, e pluginCallback, n uint64) {
 	in.invokeRootCallback(func() bool {
 		d := in.grpcCalls[token]

@@ -60,9 +60,9 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	return f.(*httpFilter)
 }
 
-// TestHostCallLoopsAreLimited verifies that an infinite loop of host calls,
-// which would make the proxy retain ever more memory, fails its request like a
-// loop that only computes.
+// TestHostCallLoopsAreLimited verifies that a request fails if its plugin calls
+// host functions in an infinite loop. Without a limit, such a loop would make
+// the proxy retain more and more memory.
 func TestHostCallLoopsAreLimited(t *testing.T) {
 	for name, code := range map[string][]byte{
 		"long headers":  hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 8000),
@@ -79,9 +79,9 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 	}
 }
 
-// TestHostWorkLimitIsPerCallback verifies that the limit on host work is reset
-// for each callback, so that a plugin that does much work for every request
-// keeps running.
+// TestHostWorkLimitIsPerCallback verifies that the limit on the bytes that host
+// functions copy for a plugin is reset for each callback. A plugin that copies
+// many bytes for every request must keep running.
 func TestHostWorkLimitIsPerCallback(t *testing.T) {
 	f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 8000))
 	for i := range 2 * maxHostCopyBytes / 8000 {

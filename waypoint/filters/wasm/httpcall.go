@@ -29,7 +29,7 @@ const (
 // buffer limit is lower.
 const minCallResponseLimit = 4 << 20
 
-// A callResult is the response or the failure of an HTTP or gRPC call that a
+// A calloutResult is the response or the failure of an HTTP or gRPC call that a
 // plugin has made.
 type calloutResult struct {
 	head     *message.Head // nil if there are no headers
@@ -55,11 +55,12 @@ func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
 	return copyToPlugin(in, now.statusMessage, a[1], a[2])
 }
 
-// startCall starts a plugin's HTTP or gRPC call by running the function call on
-// a new goroutine. It writes the call's token to the plugin's memory at the
-// address tokenAt. The argument limit is the call's timeout, or 0 for none.
-// While the call runs, size bytes are reserved from the memory budget. d is
-// non-nil for a gRPC call, which the plugin can cancel.
+// startCallout starts an HTTP or gRPC call that a plugin has requested. The
+// function argument performs the call and runs on a new goroutine. The call's
+// ID is written to the plugin's memory at the address tokenAt. The duration
+// argument is the timeout, or 0 for none. While the call runs, size bytes are
+// reserved from the memory budget. d is non-nil for a gRPC call, which the
+// plugin can cancel.
 func (in *moduleInstance) startCallout(
 	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {

@@ -74,11 +74,12 @@ func (r randomSource) Read(p []byte) (int, error) {
 	return rand.Read(p)
 }
 
-// busyInstanceTimeout is how long a new request waits for one call in an
-// instance to finish before it tries another instance.
+// busyInstanceTimeout is how long a new request waits for a Wasm instance that
+// is executing a single callback. After that, the request tries another
+// instance of the plugin.
 const busyInstanceTimeout = 10 * time.Millisecond
 
-// An instance is a running copy of a plugin's module, with its own linear
+// A moduleInstance is a running copy of a plugin's module, with its own linear
 // memory. Only the goroutine that holds mu may call into it. The instance is
 // also the [context.Context] of those calls, which is how host functions find
 // it.
@@ -100,7 +101,7 @@ type moduleInstance struct {
 	// a call failed midway and may have corrupted its memory. The failure
 	// policy applies to its requests.
 	broken atomic.Bool
-	// overLimit is set before broken if one of the proxy's limits was the
+	// exceededLimit is set before broken if one of the proxy's limits was the
 	// cause.
 	exceededLimit atomic.Bool
 	// startupMemoryBytes is the memory that the instance needed to start.
@@ -357,17 +358,17 @@ func (in *moduleInstance) describeError(err error) error {
 	return errors.New(text)
 }
 
-// lockUnlessBusy locks the instance. It returns false without the lock if one
-// call has held the lock for longer than busyInstanceTimeout, or if the
-// instance is broken.
+// lockUnlessBusy locks the Wasm instance and returns true. It returns false,
+// without the lock, if the instance has been terminated or a single call into
+// the plugin holds the lock for longer than busyInstanceTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
 	return in.mu.lockWithin(busyInstanceTimeout) && in.unlockIfBroken()
 }
 
-// lockIfHealthy locks the instance, and returns false without the lock if the
-// instance is broken. It is for callers that need this particular instance, so
-// it waits without a timeout. The wait ends because every call into the plugin
-// has an execution limit.
+// lockIfHealthy locks the Wasm instance and returns true, or returns false
+// without the lock if the instance has been terminated. It waits without a
+// timeout, for callers that cannot use another instance. The wait is finite
+// because every call into the plugin has an execution limit.
 func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
 	return in.unlockIfBroken()
@@ -385,11 +386,11 @@ func (in *moduleInstance) unlockIfBroken() bool {
 
 func (in *moduleInstance) unlock() { in.mu.unlock() }
 
-// invokeRootCallback locks the instance and calls the plugin's callback e for
-// the root context. No request waits for the result. If a call result is given,
-// the plugin may read it during the callback. If shouldDeliver is non-nil, it
-// is called with the lock held, and the callback is skipped if it returns
-// false.
+// invokeRootCallback locks the Wasm instance and calls the plugin's callback e
+// on the root context, independently of any request. If a is non-nil, it is the
+// result of an HTTP or gRPC call, which the plugin may read during the
+// callback. If shouldDeliver is non-nil, it runs first with the lock held, and
+// the callback is skipped if it returns false.
 func (in *moduleInstance) invokeRootCallback(
 	shouldDeliver func() bool, a *calloutResult, e pluginCallback, args ...uint64,
 ) {

@@ -23,9 +23,9 @@ func lockOnlyInstance(t *testing.T, f *httpFilter) *moduleInstance {
 	return in
 }
 
-// TestInstanceBreaksUnderWaitingRequest verifies that a paused request gets a
-// response when its instance breaks, and that the instance's memory is
-// released.
+// TestInstanceBreaksUnderWaitingRequest verifies that a request that a plugin
+// has paused still gets a response when the Wasm instance crashes, and that the
+// instance's memory is released.
 func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
@@ -53,8 +53,9 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	}
 }
 
-// TestFailedRequestBreaksOnlyOneInstance verifies that the response to a
-// request that broke an instance does not break the next instance too.
+// TestFailedRequestBreaksOnlyOneInstance verifies that a request that crashes
+// one Wasm instance does not crash a second instance when its response is
+// processed.
 func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
@@ -66,8 +67,9 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	}
 }
 
-// TestStaleWakeUpDoesNotResume verifies that a wake-up that is stale or meant
-// for the other direction does not resume a paused message.
+// TestStaleWakeUpDoesNotResume verifies that a request or response that a
+// plugin has paused stays paused after an unrelated signal. Such a signal is
+// left over from an earlier pause, or resumes the opposite direction.
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	s := &streamContext{filter: f, instance: lockOnlyInstance(t, f)}

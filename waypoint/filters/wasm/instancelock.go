@@ -30,8 +30,8 @@ func (g *instanceLock) lock() {
 	}
 }
 
-// lockWithin is like lock, but returns false without the lock if a single
-// holder keeps it for the whole duration limit.
+// lockWithin acquires the lock and returns true. It returns false without the
+// lock if one holder keeps the lock for the whole given duration.
 func (g *instanceLock) lockWithin(limit time.Duration) bool {
 	if g.contenders.Add(1) == 1 {
 		return true

@@ -71,9 +71,10 @@ func (e *memoryError) Error() string {
 		e.purpose, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
 }
 
-// reserve reserves n bytes from the pool, or returns a *memoryError that names
-// purpose. A further extra bytes must be free for a moment, but are not
-// reserved.
+// reserve reserves n bytes from the plugins' memory pool. The last argument is
+// an additional number of bytes that must be free now but are not reserved. If
+// the memory is not available, reserve returns a *memoryError whose message
+// includes purpose.
 func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,19 +92,19 @@ func (p *memoryPool) release(n int64) {
 	p.usedBytes -= n
 }
 
-// canSpare reports whether the pool can spare n bytes for an additional
-// instance of a plugin. Such an instance only adds throughput, so it must leave
-// enough memory for other plugins to start.
+// canAffordExtraInstance reports whether the pool can spare n bytes for an
+// additional instance of a plugin. Such an instance only adds throughput, so it
+// must leave enough memory for other plugins to start.
 func (p *memoryPool) canAffordExtraInstance(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usedBytes+n <= p.limit()/3
 }
 
-// withTransientMemory runs f, which needs n bytes until it returns. It waits
-// for other calls of withTransientMemory if there is not enough memory for
-// both. It returns a *memoryError without running f if n bytes would not be
-// free even after those calls.
+// withTransientMemory reserves n bytes for as long as f runs. If concurrent
+// calls of this method hold the memory that it needs, it waits for them to
+// finish. If n bytes would not be free even then, it returns a *memoryError
+// without running f.
 func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {

@@ -24,7 +24,7 @@ type metricRegistry struct {
 	mu        sync.RWMutex
 	list      []pluginMetric
 	ids       map[string]uint32 // by name
-	nameBytes int               // includes entryOverhead for each name
+	nameBytes int               // includes entryOverheadBytes for each name
 }
 
 // maxMetricNameBytes limits the total size of metric names, because a plugin

@@ -35,8 +35,8 @@ type module struct {
 	hasCallback [numCallbacks]bool
 	size        meter.ModuleSize
 
-	// calledUnimplemented holds the names of the unimplemented host functions
-	// that the module has called.
+	// calledUnimplementedFuncs holds the names of the unimplemented host
+	// functions that the module has called.
 	calledUnimplementedFuncs sync.Map
 	unimplementedCount       atomic.Int32
 }
@@ -120,7 +120,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	return m, nil
 }
 
-// A moduleLoad tracks a module that is being fetched and compiled, or has been.
+// A moduleLoad holds the progress and the result of fetching and compiling a
+// Wasm module.
 type moduleLoad struct {
 	result  atomic.Pointer[loadResult] // nil until the first attempt ends
 	version atomic.Int32               // incremented when result changes
@@ -178,8 +179,9 @@ func (h *pluginHost) maxModuleBytes() int64 {
 	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
 }
 
-// addSizeLimitHint adds the settings that determine the size limit to an error
-// about a module that is too large. It returns other errors unchanged.
+// addSizeLimitHint extends an error about a Wasm module that is too large, so
+// that it names the settings that control the size limit. It returns other
+// errors unchanged.
 func addSizeLimitHint(err error) error {
 	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
 		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+

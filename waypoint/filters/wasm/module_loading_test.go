@@ -98,9 +98,10 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}
 }
 
-// TestChainWaitsForEachModuleVersion verifies that a chain waits for each
-// version of a plugin. If the module cannot be fetched, the failure policy
-// applies and the fetch is retried.
+// TestChainWaitsForEachModuleVersion verifies that a filter chain waits for a
+// plugin's Wasm module to load, including after an update to a new version. If
+// the module cannot be fetched, the failure policy applies and the fetch is
+// retried.
 func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {

@@ -239,8 +239,8 @@ func (p *plugin) recordUnimplemented(function string) {
 	}
 }
 
-// notes returns one note for each unimplemented host function that the module
-// has called.
+// unimplementedFuncNotes returns a warning for each unimplemented host function
+// that the Wasm module has called.
 func (m *module) unimplementedFuncNotes() (out []string) {
 	m.calledUnimplementedFuncs.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))

@@ -49,7 +49,7 @@ type Options struct {
 	Log *slog.Logger
 }
 
-// A host holds the state that all plugins of a proxy share.
+// A pluginHost holds the state that all plugins of a proxy share.
 type pluginHost struct {
 	Options
 	modules       filter.WeakCache[string, moduleLoad] // by source, so each is fetched once
@@ -59,7 +59,8 @@ type pluginHost struct {
 
 	memory *memoryPool
 
-	filters             filter.WeakCache[string, httpFilter] // running plugins, by name and configuration
+	// Running plugins, by name and configuration.
+	filters             filter.WeakCache[string, httpFilter]
 	startups            filter.WeakCache[startupKey, pluginStartup]
 	startingPluginCount atomic.Int32 // startups in their first attempt
 }

@@ -13,7 +13,8 @@ import (
 const filterStatePrefix = "wasm."
 
 // maxPropertyBytes limits the total size of the properties that a plugin may
-// set for one request. Each write counts its name, its value and entryOverhead.
+// set for one request. Each write counts its name, its value and
+// entryOverheadBytes.
 const maxPropertyBytes = 64 << 10
 
 func getProperty(in *moduleInstance, a []uint64) abiStatus {

@@ -26,7 +26,7 @@ func isOutOfMemory(err error) bool {
 	return ok
 }
 
-// The CPU time of a callback is counted in slices of [meter.RoundsPerSlice]
+// The CPU time of a callback is counted in slices of [meter.IterationsPerSlice]
 // rounds. A slice takes about half a millisecond.
 const (
 	// maxCPUSlices limits a callback to about one second of CPU time, which
@@ -41,9 +41,9 @@ const (
 	maxBodyCPUSlices = 120_000
 )
 
-// maxHostCopyBytes limits the bytes that host functions copy for one callback,
-// apart from bodies. The meter sees only the plugin's own code, so a loop of
-// host calls would otherwise run for minutes.
+// maxHostCopyBytes limits the bytes that host functions copy during one plugin
+// callback, not counting bodies. The CPU limit covers only the plugin's own
+// code, so without this limit a loop of host calls could run for minutes.
 const maxHostCopyBytes = 64 << 20
 
 // maxStartupHostCopyBytes replaces maxHostCopyBytes while a plugin starts.
@@ -71,9 +71,10 @@ func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
 	}
 }
 
-// failOnLimit fails the current request, if there is one, because a host
-// function has reached the limit for resource. The instance stays usable. It
-// returns the status for the host function to return.
+// failRequestOnLimit fails the request that the plugin is processing, if any,
+// because a host function has reached a limit. The argument names the limited
+// resource. The Wasm instance stays usable. The result is the status for the
+// host function to return.
 func (in *moduleInstance) failRequestOnLimit(resource string) abiStatus {
 	in.currentStream.failOnLimit(resource)
 	return statusInternalFailure

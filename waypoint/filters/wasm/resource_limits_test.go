@@ -80,8 +80,10 @@ func TestLimitsFailClosed(t *testing.T) {
 	}
 }
 
-// TestLimitFailsOtherBodies verifies that a client cannot get a body past a
-// FAIL_OPEN security plugin by making another request exceed a limit.
+// TestLimitFailsOtherBodies verifies that when one request exceeds a resource
+// limit, other bodies that the same Wasm instance is processing fail too.
+// Otherwise a client could use that to get a body past a FAIL_OPEN security
+// plugin.
 func TestLimitFailsOtherBodies(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true

@@ -7,8 +7,8 @@ import (
 )
 
 // maxSharedBytes limits the data that plugins share with each other: names,
-// values and queued messages. Each item is charged entryOverhead extra bytes,
-// which is about the memory that an empty item uses.
+// values and queued messages. Each item is charged entryOverheadBytes extra
+// bytes, which is about the memory that an empty item uses.
 const (
 	maxSharedBytes     = 64 << 20
 	entryOverheadBytes = 128

@@ -15,9 +15,9 @@ import (
 // push that configures them. A slower plugin delays only its own filter chains.
 const quickStartTimeout = 250 * time.Millisecond
 
-// A pluginStartup tracks the creation of a plugin's filter in the background.
-// Filters keep their pluginStartup alive, so a plugin starts only once for as
-// long as its configuration is in use.
+// A pluginStartup holds the progress and the result of starting a Wasm plugin
+// in the background. The resulting filter keeps a reference to it, so a plugin
+// starts only once for as long as its configuration is in use.
 type pluginStartup struct {
 	result             atomic.Pointer[startupResult] // nil until the first attempt ends
 	filterChainWaiting atomic.Bool                   // a chain has been compiled without a filter
@@ -36,9 +36,10 @@ type startupKey struct {
 	module *module
 }
 
-// startFilter returns the filter that the function create builds for key, or a
-// *pluginNotReadyError if the filter is not available. The filter must keep a
-// reference to the pluginStartup that is passed to create.
+// startFilter starts the plugin that key identifies and returns its HTTP
+// filter. It returns a *pluginNotReadyError if the filter is not available. The
+// callback builds the filter, which must keep a reference to the pluginStartup
+// that the callback receives.
 func (h *pluginHost) startFilter(
 	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
@@ -77,9 +78,9 @@ func (h *pluginHost) startFilter(
 	return got.filter, nil
 }
 
-// startWithRetry starts a plugin by calling the function create. If there is
-// not enough memory, it retries for as long as the plugin is configured,
-// because a previous version of the plugin may still hold memory.
+// startWithRetry starts a Wasm plugin by running the given constructor. If
+// there is not enough memory, it retries for as long as the plugin is
+// configured, because a previous version of the plugin may still hold memory.
 func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
 	target := weak.Make(s)
 	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
@@ -89,8 +90,9 @@ func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup
 	}
 }
 
-// attemptStart calls create, stores its result in s, and reports whether to
-// retry.
+// attemptStart makes one attempt to start a Wasm plugin by running the given
+// constructor. It stores the result in s and reports whether the attempt should
+// be repeated.
 func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
@@ -110,8 +112,9 @@ func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) 
 	return isOutOfMemory(got.err)
 }
 
-// A pluginNotReadyError explains why a plugin's filter is not available yet,
-// and holds the [filter.Pending] that signals a change.
+// A pluginNotReadyError explains why a Wasm plugin's filter is not available
+// yet. It includes a notification that fires when the plugin's status changes,
+// so that the configuration can be compiled again.
 type pluginNotReadyError struct {
 	error
 	pending *filter.Pending

@@ -25,8 +25,9 @@ type streamContext struct {
 	// messages holds the state of the request and of the response, indexed by
 	// direction.
 	messages [2]messageState
-	// ownsExchange is true while the request's own goroutine is running in the
-	// instance or waiting for the plugin. The exchange x may be used only then.
+	// onRequestGoroutine is true while the request's own goroutine is running
+	// in the instance or waiting for the plugin. The exchange x may be used
+	// only then.
 	onRequestGoroutine bool
 	// recordSnapshot is a copy of the telemetry record from when the last
 	// headers were forwarded. Body callbacks use it, because they may run on
@@ -86,11 +87,11 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 	return err
 }
 
-// lockOrMigrate locks the request's instance and returns s. If that instance is
-// broken, it returns a new stream context in another instance, which it has
-// locked. The new context sees a copy of the request headers, and anything that
-// the plugin does with them is discarded. Bodies that already use s keep using
-// it.
+// lockOrReplaceInstance locks the Wasm instance that serves the request and
+// returns s. If that instance has been terminated, it locks another instance
+// and returns a new stream context there. The plugin then receives a copy of
+// the request headers, and any changes to that copy are discarded. Bodies that
+// are already streaming through s stay attached to s.
 func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.onRequestGoroutine = true
@@ -171,8 +172,9 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 // headers, if allow_on_headers_stop_iteration is set.
 const statusStopIteration = 1
 
-// takeBody detaches the body of the current message, if that has not happened
-// yet, and returns the pluginBody that streams it through the plugin.
+// interceptBody returns the pluginBody that streams the request or response
+// body through the plugin, depending on direction. The first call takes the
+// original body over from the proxy.
 func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.messages[direction]
 	if d.pluginBody == nil {
@@ -213,9 +215,11 @@ func (s *streamContext) readWhilePaused(direction int) error {
 	return nil
 }
 
-// waitForResume unlocks the instance and waits until the plugin resumes the
-// given direction or ends the request. It returns an error if the instance
-// breaks or wait fails. The instance is locked again on return.
+// waitForResume unlocks the Wasm instance and blocks until the plugin resumes
+// the request or response (selected by direction) or ends the request. The
+// callback does the blocking. waitForResume returns an error if the callback
+// does or if the instance is terminated. The instance is locked again on
+// return.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
 	d := &s.messages[direction]
 	woken := s.wakeChannel(direction)
@@ -289,8 +293,9 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	return s.filterAction(reply, err)
 }
 
-// filterAction returns the filter's action for the plugin's local reply or its
-// error. Both may be nil.
+// filterAction converts a plugin's local reply or error into the
+// [filter.Action] for the filter chain. The reply and the error may both be
+// nil.
 func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -317,7 +322,8 @@ func (s *streamContext) telemetryRecord() *telemetry.Record {
 	return &r
 }
 
-// snapshotRecord stores a copy of the telemetry record for body callbacks.
+// snapshotRecord copies the request's telemetry record, from which the plugin
+// reads request properties during its body callbacks.
 func (s *streamContext) snapshotRecord() {
 	copyOf := func(h *message.Head) *message.Head {
 		out := &message.Head{}
@@ -367,8 +373,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	s.finish(true)
 }
 
-// end is the request's OnEnd callback. It deletes the request's context without
-// calling proxy_on_log, unless Finish has already deleted it.
+// onRequestEnd is the request's OnEnd callback. It deletes the request's
+// context without calling proxy_on_log, unless Finish has already deleted it.
 func (s *streamContext) onRequestEnd() { s.finish(false) }
 
 func (s *streamContext) finish(log bool) {

@@ -148,13 +148,15 @@ func run(ctx context.Context, o commandFlags) error {
 	return nil
 }
 
-// costGrowthScenario is the value of -rows that selects only the growth table.
-// Every set of rows also includes that table.
+// costGrowthScenario is the value of the -rows flag that runs only the
+// benchmarks of how costs grow with input size. Every predefined set of
+// scenarios also includes those benchmarks.
 const costGrowthScenario = "growth"
 
-// measureCostGrowth runs the growth benchmarks, which need no proxy. It returns
-// nil if rows selects specific scenarios. The benchmarks can use all CPUs,
-// because this process is pinned only afterward.
+// measureCostGrowth runs the Go benchmarks that show how costs grow with input
+// size. They need no proxy. It returns nil if rows, the value of the -rows
+// flag, selects specific scenarios. The benchmarks can use all CPUs, because
+// this process is pinned only afterward.
 func measureCostGrowth(ctx context.Context, rows, root string) ([]bench.CostGrowth, error) {
 	if rows != "" && rows != costGrowthScenario {
 		return nil, nil
@@ -236,10 +238,11 @@ func makeProxiesUnderTest(ctx context.Context, o commandFlags, root, tmp string)
 	return out, nil
 }
 
-// measureRounds measures rows with every subject and adds the samples to
-// report. Subjects and rows alternate within each round, so that changing
-// conditions on the machine affect all of them. Rows that are compared with
-// each other are measured consecutively.
+// measureRounds measures each of the given benchmark scenarios with each of the
+// given proxies, and adds the samples to report. Proxies and scenarios
+// alternate within each round, so that changing conditions on the machine
+// affect all of them. Scenarios that are compared with each other are measured
+// consecutively.
 func measureRounds(
 	ctx context.Context, lab *bench.Lab, rows []bench.Scenario, subjects []proxyproc.ProxyKind, rounds int,
 	report *bench.Report,
@@ -291,8 +294,8 @@ func measureScenario(
 	return nil
 }
 
-// maxExtraRounds is the maximum number of additional rounds for the rows of
-// missed targets.
+// maxExtraRounds is the maximum number of additional times that a benchmark
+// scenario is measured after it has missed a performance target.
 const maxExtraRounds = 4
 
 // writeMarkdown writes the Markdown report to o.reportFile, if that is set.

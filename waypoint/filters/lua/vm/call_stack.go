@@ -4,16 +4,18 @@ import (
 	"fmt"
 )
 
-// A Thread is a Lua call stack. It is either a task that the host runs or a
-// coroutine of the script. It is also the argument of a [Native].
+// A Thread is a Lua call stack. It is either a task, which is a top-level
+// thread started by Go code, or a coroutine created by the script. Go functions
+// that Lua calls (see [NativeFunc]) receive the calling Thread as their
+// argument.
 type Thread struct {
 	*State
 	stack  []Value
 	frames []frame
-	// top is the first free stack slot while a Native runs. After a call or
+	// top is the first free stack slot while a NativeFunc runs. After a call or
 	// "..." with a variable number of results, it is the end of those values.
 	top int
-	// base and args locate the arguments of the running Native.
+	// base and argCount locate the arguments of the running NativeFunc.
 	base, argCount int
 
 	task   *Thread // the task that last resumed this thread
@@ -24,12 +26,12 @@ type Thread struct {
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
 	yieldedValueCount int
-	temporaryBytes    int // see ChargeScratch
+	temporaryBytes    int // see ChargeTemporaryMemory
 	gcMark            uint32
 
 	// These fields are used only by tasks.
 	hostData               any
-	retainedBytes          int  // see ChargeRetained
+	retainedBytes          int  // see ChargeTaskMemory
 	allocatedBytes         int  // bytes, in total
 	visibleToScript        bool // the script has a reference to the task
 	nextTask, previousTask *Thread
@@ -49,7 +51,7 @@ const (
 type frame struct {
 	fn           *function
 	functionSlot int32 // where the function was when it was called
-	base         int32 // register 0, or the first argument of a Native
+	base         int32 // register 0, or the first argument of a NativeFunc
 	pc           int32 // the next instruction
 	varargCount  int32 // how many extra arguments lie just below base
 	// lastConcatSlot is the stack slot of the last operand of a concatenation
@@ -69,9 +71,10 @@ type resultTarget struct {
 
 const allResults = -1
 
-// A continuation is the work that remains for the caller when a call returns.
-// It replaces Go code after the call, because Go code could not be suspended by
-// a yield.
+// A continuation identifies the step that the interpreter performs in the
+// calling function when a Lua call returns, such as finishing a pcall. The step
+// is stored as data because a coroutine may yield during the call, and Go code
+// that waits for the call could not be suspended.
 type continuation uint8
 
 const (
@@ -93,8 +96,8 @@ const (
 	protectedByXpcall // the handler is at the frame's base
 )
 
-// resultsPending is returned by a Native that has yielded or has started
-// another call.
+// resultsPending is the result count that a Go library function returns if it
+// has no results yet, because it has yielded or has started another call.
 const resultsPending = -1
 
 const (
@@ -102,8 +105,8 @@ const (
 	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
 	maxStackSlots = 1 << 17
 	maxFrames     = 24_000
-	// maxGoStackDepth limits recursion on the Go stack. bytesPerDepth is an
-	// estimate of the stack memory that one level uses.
+	// maxGoStackDepth limits recursion on the Go stack. bytesPerGoStackLevel is
+	// an estimate of the stack memory that one level uses.
 	maxGoStackDepth      = 1000
 	bytesPerGoStackLevel = 2 << 10
 	// stepsPerError is the number of steps charged for the Go panic that raises
@@ -111,7 +114,7 @@ const (
 	stepsPerError = 300
 )
 
-// stackExtent returns the end of the part of the stack that is in use.
+// usedStackSlots returns the end of the part of the stack that is in use.
 func (t *Thread) usedStackSlots() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
 		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registerCount)
@@ -148,9 +151,10 @@ func (t *Thread) growFrames() {
 
 func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
 
-// enterCall calls the value in the given stack slot with the args values that
-// follow it. A Native runs immediately. A Lua function only gets a frame, which
-// the interpreter loop then runs.
+// enterCall starts a call of the value in the given stack slot. The call's
+// arguments follow that slot, and args is their number. A function implemented
+// in Go runs immediately. A Lua function only gets a frame, which the
+// interpreter loop then runs.
 func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	t.top = slot + 1 + args
 	fn := t.stack[slot].function()
@@ -189,7 +193,9 @@ func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	}
 }
 
-// insertCallHandler puts the __call metamethod in front of the value at slot.
+// insertCallHandler prepares a call of a value that is not a function. It
+// inserts the value's __call metamethod at the given stack slot, so that the
+// value becomes the first argument, and returns the metamethod.
 func (t *Thread) insertCallHandler(slot int) *function {
 	v := t.stack[slot]
 	handler := t.metamethod(v, eventCall)
@@ -239,10 +245,10 @@ func (t *Thread) returnFromCall(first, n int) {
 	}
 }
 
-// run calls the function start, and then executes Lua code until the call stack
-// has shrunk to floor frames or the thread yields. It handles the errors that a
-// pcall in a higher frame catches. It returns any other error and leaves the
-// frames in place.
+// run invokes the callback start and then executes Lua code. It stops when the
+// thread yields or when the number of call frames has dropped to the argument
+// floor. An error that a pcall above that depth catches is handled here. Any
+// other error is returned, with the frames left in place.
 func (t *Thread) run(floor int, start func()) *Error {
 	nested, depth, scratch := t.nativeCalls, t.goStackDepth, t.temporaryBytes
 	err := t.runRecovering(floor, start)
@@ -306,8 +312,8 @@ func (t *Thread) catchError(i int, value Value) {
 	t.returnFromCall(base, 2)
 }
 
-// incDepth accounts for one more level of recursion on the Go stack. It aborts
-// the task if the depth exceeds maxGoStackDepth.
+// incGoStackDepth accounts for one more level of recursion on the Go stack. It
+// aborts the task if the depth exceeds maxGoStackDepth.
 func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
 		Abort(ErrNestingLimit)
@@ -324,8 +330,8 @@ func (t *Thread) decGoStackDepth() {
 	t.temporaryBytes -= bytesPerGoStackLevel
 }
 
-// Call calls fn from a [Native] and returns its first result. The thread cannot
-// yield until Call returns.
+// Call calls fn from a [NativeFunc] and returns its first result. The thread
+// cannot yield until Call returns.
 func (t *Thread) Call(fn Value, args ...Value) Value {
 	v, err := t.tryCall(fn, args...)
 	if err != nil {
@@ -360,9 +366,10 @@ func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 	return t.stack[slot], nil
 }
 
-// resume runs t until it yields, returns or fails. The function push pushes the
-// values that are passed to t. Afterwards, the t.yieldedValueCount values below
-// t.top are the values that t yielded or returned.
+// resume runs the Lua thread t until it yields, returns or fails. The callback
+// argument must push the values to pass to t. The values that t yields or
+// returns are left at the top of its stack, and t.yieldedValueCount is their
+// number.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning
@@ -382,8 +389,8 @@ func (t *Thread) resume(push func()) *Error {
 	return err
 }
 
-// Yield suspends the thread with the last n values that were pushed. A Native
-// must return its result.
+// Yield suspends the thread with the last n values that were pushed. A
+// NativeFunc must return its result.
 func (t *Thread) Yield(n int) int {
 	if t.nativeCalls > 0 {
 		t.Errorf("attempt to yield across C-call boundary")

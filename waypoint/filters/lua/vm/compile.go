@@ -133,7 +133,7 @@ func (c *compiler) reserveRegisters(n, line int) int {
 	return c.freeRegister - n
 }
 
-// useRegisters records that the function uses the registers below end. It
+// recordRegisterUse records that the function uses the registers below end. It
 // raises a syntax error if end exceeds maxRegisters.
 func (c *compiler) recordRegisterUse(end, line int) {
 	if end > maxRegisters {
@@ -142,8 +142,9 @@ func (c *compiler) recordRegisterUse(end, line int) {
 	c.proto.registerCount = max(c.proto.registerCount, end)
 }
 
-// bindVariables assigns consecutive registers, starting at first, to variables.
-// It moves the value of each captured variable into a cell.
+// bindVariables assigns consecutive registers to the given local variables,
+// starting at register number first. A variable that a closure captures is
+// moved into an upvalue cell, which the closure can share.
 func (c *compiler) bindVariables(variables []*variable, first, line int) {
 	for i, v := range variables {
 		if v.register = first + i; v.captured {
@@ -152,8 +153,9 @@ func (c *compiler) bindVariables(variables []*variable, first, line int) {
 	}
 }
 
-// constant adds v to the function's constants if necessary, and returns its RK
-// operand.
+// constantOperand adds v to the function's constants if necessary, and returns
+// the instruction operand that refers to that constant. See [instruction] for
+// the encoding.
 func (c *compiler) constantOperand(v Value) int32 {
 	index, ok := c.constants[v]
 	if !ok {
@@ -211,8 +213,9 @@ func (c *compiler) closeBlock() {
 	}
 }
 
-// resolveGoto points j at an earlier label of the current block. If there is no
-// such label, it saves j until the label is defined.
+// resolveGoto makes the goto statement j jump to the given label if the current
+// block has already defined it. Otherwise it saves j until the label is
+// defined.
 func (c *compiler) resolveGoto(label string, j pendingGoto) {
 	c.t.SpendSteps(10)
 	b := c.block

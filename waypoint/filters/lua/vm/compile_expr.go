@@ -2,7 +2,8 @@ package vm
 
 import "strings"
 
-// An operand is an evaluated expression that an instruction will use.
+// An operand is the location of an evaluated expression that an instruction
+// will read: a register, a constant or the upvalue cell of a captured variable.
 //
 // LuaJIT reads a local variable when the instruction runs, so in a + f() it
 // sees a value that f has assigned to a. To match that, a captured variable
@@ -33,8 +34,9 @@ func (c *compiler) evalOperand(e *expr) operand {
 	return operand{registerOrConstant: int32(c.pushExpr(e))}
 }
 
-// loadOperand returns the RK operand for o. If o is in a cell, it first emits
-// code that loads the value into a new register.
+// loadOperand returns o encoded as an instruction operand, which refers to a
+// register or a constant. If o is a variable captured by a closure, it first
+// emits code that loads the value into a new register.
 func (c *compiler) loadOperand(o operand, line int) int32 {
 	if !o.inCell {
 		return o.registerOrConstant
@@ -54,7 +56,9 @@ func (c *compiler) toRegister(o operand, line int) int {
 	return r
 }
 
-// evalOperands evaluates the two operands of e and returns them as RK operands.
+// evalOperands emits code that evaluates both sides of the binary expression e.
+// It returns them encoded as instruction operands, each of which refers to a
+// register or a constant.
 func (c *compiler) evalOperands(e *expr) (left, right int32) {
 	x := c.evalOperand(e.left)
 	y := c.evalOperand(e.right)
@@ -152,9 +156,9 @@ func (c *compiler) incDepth(e *expr) {
 	}
 }
 
-// evalInto emits code that stores the first value of e in the given register,
-// which is either a variable or c.freeRegister. A variable is written only by
-// the last instruction, because the expression may read it.
+// evalIntoRegister emits code that stores the first value of e in the given
+// register, which is either a variable or c.freeRegister. A variable is written
+// only by the last instruction, because the expression may read it.
 func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incDepth(e)
 	first := c.freeRegister
@@ -272,9 +276,9 @@ func conditionalJumpOp(truthy bool) opcode {
 	return opJumpIfFalse
 }
 
-// jumpIf emits code that jumps if the truth value of e equals the argument
-// want, and otherwise falls through. It appends the positions of the jump
-// instructions to the slice jumps and returns the result.
+// emitConditionalJump emits code that jumps if the truth value of e equals the
+// argument want, and otherwise falls through. It appends the positions of the
+// jump instructions to the slice jumps and returns the result.
 func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 	c.incDepth(e)
 	first := c.freeRegister

@@ -19,7 +19,8 @@ func (c *compiler) compileStatements(list []*stmt, endsScope bool) {
 	}
 }
 
-// compileScope compiles a block whose first registers are the given variables.
+// compileScope compiles the statements in list as a new lexical block. The
+// given local variables belong to the block and occupy its first registers.
 func (c *compiler) compileScope(list []*stmt, variables []*variable, line int) {
 	c.openBlock(false)
 	c.bindVariables(variables, c.reserveRegisters(len(variables), line), line)
@@ -173,8 +174,8 @@ func (c *compiler) compileSingleAssignment(to, value *expr, line int) {
 	c.emitStore(target, c.loadOperand(c.evalOperand(value), line), line)
 }
 
-// assign evaluates all operands of a multiple assignment first, and then stores
-// the values from right to left, as LuaJIT does.
+// compileAssignment evaluates all operands of a multiple assignment first, and
+// then stores the values from right to left, as LuaJIT does.
 func (c *compiler) compileAssignment(s *stmt) {
 	if len(s.targets) == 1 && len(s.values) == 1 {
 		c.compileSingleAssignment(s.targets[0], s.values[0], s.line)

@@ -9,15 +9,15 @@
 // Source text passes through lexer.go, parser.go and the compile*.go files and
 // becomes code for the register machine in execute.go. Calls between Lua
 // functions, metamethods and pcall do not use the Go stack, so a coroutine is
-// only a slice of values and a slice of frames (call.go). The lib*.go files
-// hold the standard library.
+// only a slice of values and a slice of frames (call_stack.go). The lib*.go
+// files hold the standard library.
 //
 // # Limits
 //
 // Every instruction costs one step, and library functions pay in proportion to
 // their work. Every allocation is counted and reserved from a [Budget]
-// (memory.go). Exceeding a limit aborts the task with an error that pcall and
-// coroutine.resume cannot catch.
+// (memory_accounting.go). Exceeding a limit aborts the task with an error that
+// pcall and coroutine.resume cannot catch.
 //
 // # Errors
 //

@@ -2,8 +2,8 @@ package vm
 
 import "math"
 
-// execute runs Lua functions until the call stack has shrunk to floor frames or
-// the thread yields.
+// execute is the interpreter loop. It runs Lua functions until the thread
+// yields or the number of call frames has dropped to the argument floor.
 func (t *Thread) execute(floor int) {
 	for len(t.frames) > floor && t.status == statusRunning {
 		t.executeFrame(&t.frames[len(t.frames)-1])
@@ -181,9 +181,9 @@ func (t *Thread) executeFrame(f *frame) {
 	}
 }
 
-// resolveCount returns the number of values that an instruction's count n
-// refers to. For allResults, that is the number of values from stack slot first
-// to the top.
+// resolveValueCount converts n, an instruction operand that counts arguments or
+// results, to the actual number of values. If n is allResults, it counts the
+// values from the stack index first to the top of the stack.
 func (t *Thread) resolveValueCount(n int32, first int) int {
 	if n == allResults {
 		return t.top - first

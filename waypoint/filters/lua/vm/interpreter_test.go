@@ -22,8 +22,8 @@ func (b *fixedBudget) Reserve(n int) bool {
 
 func (b *fixedBudget) Release(n int) { b.reserved -= n }
 
-// evaluate runs a chunk in a new task and returns its results, separated by
-// spaces.
+// evaluateLuaSource runs Lua source code in a new thread of s, limited to the
+// given number of execution steps. It returns the results, separated by spaces.
 func evaluateLuaSource(s *State, steps int, source string, args ...string) (string, error) {
 	task := s.NewTask(nil)
 	defer s.CloseTask(task)
@@ -49,8 +49,8 @@ func evaluateLuaSource(s *State, steps int, source string, args ...string) (stri
 
 func newState() *State { return New(&fixedBudget{limit: 64 << 20}) }
 
-// runGenerated runs a program with testdata/driver.lua. As under the luajit
-// command, the program cannot yield outside of its own coroutines.
+// runGeneratedProgram runs a program with testdata/driver.lua. As under the
+// luajit command, the program cannot yield outside of its own coroutines.
 func runGeneratedProgram(t *testing.T, source string) string {
 	t.Helper()
 	driver, err := os.ReadFile("testdata/driver.lua")
@@ -150,9 +150,9 @@ func TestLanguageEdgeCases(t *testing.T) {
 	}
 }
 
-// TestTableMatchesModel compares a table with a model whose keys are all
-// strings. This checks the movement of keys between a table's array and its
-// hash entries.
+// TestTableMatchesModel verifies that a Lua table has the same contents as a
+// reference table that uses only string keys. This checks that no value is lost
+// when keys move between the table's array part and its hash part.
 func TestTableMatchesModel(t *testing.T) {
 	const source = `math.randomseed(1)
 		for round = 1, 60 do
@@ -235,9 +235,9 @@ func heapInUse() int {
 	return int(stats.HeapAlloc)
 }
 
-// TestReservationCoversHeap verifies that the reservation covers the Go heap
-// that is really in use, for every kind of object, and that it is released with
-// the objects.
+// TestReservationCoversHeap verifies, for every kind of Lua object, that the
+// interpreter reserves at least as much memory as the objects use on the Go
+// heap. It also verifies that the memory is released when the objects are.
 func TestReservationCoversHeap(t *testing.T) {
 	for _, object := range []string{
 		`i`, `{}`, `{i, i, i}`, `{a = i, [i] = i}`, `tostring(i)`, `("x"):rep(100)`, `("x"):rep(2000):sub(1, 20)`,

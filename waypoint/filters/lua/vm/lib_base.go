@@ -47,8 +47,10 @@ func (s *State) openBaseLibrary() {
 	s.SetField(s.globals, "ipairs", s.newPairsFunction(eventIpairs, s.NewFunction(ipairsNext), Int(0)))
 }
 
-// iteratorFactory returns Lua's pairs or ipairs function, depending on the
-// metamethod e.
+// newPairsFunction builds the implementation of Lua's pairs or ipairs. The
+// argument e selects the metamethod that overrides it, __pairs or __ipairs.
+// Without that metamethod, the loop uses the given iterator function and
+// initial key.
 func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
 	return s.NewFunction(func(t *Thread) int {
 		handler := t.metamethod(t.Arg(1), e)
@@ -101,7 +103,7 @@ func baseError(t *Thread) int {
 	return 0
 }
 
-// raiseAt raises v as an error. If v is a string or a number and level is
+// raiseAtLevel raises v as an error. If v is a string or a number and level is
 // positive, it adds the source position of that stack level as a prefix.
 func (t *Thread) raiseAtLevel(v Value, level int) {
 	if text, ok := v.AsString(); ok && level > 0 {
@@ -124,8 +126,9 @@ func xpcall(t *Thread) int {
 	return t.protectedCall(protectedByXpcall, t.base+1)
 }
 
-// protectedCall marks the frame of the running Native as one that catches
-// errors, and starts the call of the function in the given stack slot.
+// protectedCall implements the common part of pcall and xpcall. It marks the
+// current call frame as one that catches errors, and starts calling the
+// function in the given stack slot.
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).catchMode = how

@@ -47,9 +47,9 @@ func newCoroutine(t *Thread) *Thread {
 	return co
 }
 
-// resumeCoroutine resumes co with the running Native's arguments, starting at
-// argument number first. It pushes the values that co yields or returns, and
-// returns their number.
+// resumeCoroutine resumes the coroutine co and passes it the arguments of the
+// current library call, from argument number first onward. It pushes the values
+// that co yields or returns, and returns their number.
 func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	switch {
 	case co.status == statusDead:

@@ -61,7 +61,8 @@ func stringFormat(t *Thread) int {
 	}
 }
 
-// write formats argument number arg of the running Native and writes it to out.
+// write formats one argument of the current string.format call according to c
+// and appends it to out. arg is the argument's index.
 func (c formatSpec) write(out *stringBuilder, arg int) {
 	t := out.t
 	if arg > t.argCount {

@@ -81,9 +81,9 @@ func log10(x float64) float64 {
 	return y
 }
 
-// minMaxFunc returns an implementation of math.min or math.max. The function
-// keep reports whether the minimum or maximum found so far (best) should be
-// kept instead of x.
+// minMaxFunc returns an implementation of math.min or math.max. Its argument is
+// a comparison that reports whether the result so far (best) is preferred to
+// the next number (x).
 func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	return func(t *Thread) int {
 		t.SpendSteps(t.argCount)

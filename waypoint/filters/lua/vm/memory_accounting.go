@@ -35,9 +35,9 @@ const (
 	frameSize      = int(unsafe.Sizeof(frame{}))
 )
 
-// unreservedSlackBytes is the number of bytes that a state may allocate beyond
-// its reservation. It lets small scripts keep running while large requests have
-// exhausted the budget.
+// unreservedSlackBytes is the number of bytes that a Lua state may allocate in
+// addition to the memory that it has reserved from its [Budget]. It lets small
+// scripts keep running while large requests have exhausted the budget.
 const unreservedSlackBytes = 32 << 10
 
 // A memoryAccount tracks the memory of a State. All sizes are in bytes.
@@ -54,8 +54,8 @@ type memoryAccount struct {
 	markEpoch       uint32
 }
 
-// alloc counts n bytes that are about to be allocated. It aborts the running
-// task if the budget cannot cover them.
+// chargeAllocation counts n bytes that are about to be allocated. It aborts the
+// running task if the budget cannot cover them.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
 	if s.usedBytes += n; s.usedBytes > s.reservedBytes+unreservedSlackBytes && s.runningThread != nil {
@@ -71,8 +71,9 @@ func (s *State) remeasureAndReserve(n int) {
 	s.usedBytes += n
 }
 
-// reserveFor adjusts the reservation so that it covers need bytes, with
-// headroom. It returns false if the memory is not available.
+// adjustReservation changes the amount of memory reserved from the [Budget] to
+// the given number of bytes plus some headroom. It returns false if the memory
+// is not available.
 func (s *State) adjustReservation(need int) bool {
 	small := need < 4*unreservedSlackBytes && need < s.reservedBytes+unreservedSlackBytes/2
 	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
@@ -88,9 +89,10 @@ func (s *State) setReservation(total int) bool {
 	return true
 }
 
-// RetainsMoreThan reports whether more than limit bytes are reachable from the
-// globals, and therefore outlive all tasks. It notices growth only after the
-// state has measured its memory.
+// RetainsMoreThan reports whether the Lua global variables keep more than limit
+// bytes alive. Such memory is not freed when a script invocation ends. The
+// result is based on the last measurement of the Lua heap, so recent growth may
+// be missed.
 func (s *State) RetainsMoreThan(limit int) bool {
 	if s.persistentBytes > limit {
 		// The script may have dropped the data since.
@@ -99,8 +101,8 @@ func (s *State) RetainsMoreThan(limit int) bool {
 	return s.persistentBytes > limit
 }
 
-// measure finds the reachable memory and clears the entries of weak tables that
-// refer to unreachable objects.
+// measureReachableMemory finds the reachable memory and clears the entries of
+// weak tables that refer to unreachable objects.
 func (s *State) measureReachableMemory() {
 	s.markEpoch++
 	w := heapWalker{
@@ -291,21 +293,24 @@ func (w *heapWalker) clearWeakEntries() {
 	}
 }
 
-// ChargeScratch counts n bytes that the running [Native] holds outside of Lua
-// values. The bytes stay counted until the Native returns.
+// ChargeTemporaryMemory counts n bytes of Go memory against the script's memory
+// limit. A library function calls it for buffers that are not Lua values. The
+// bytes stay counted until that function returns.
 func (t *Thread) ChargeTemporaryMemory(n int) {
 	t.chargeAllocation(n)
 	t.temporaryBytes += n
 }
 
-// ChargeRetained counts n bytes that the host holds until the task is closed. A
+// ChargeTaskMemory counts n bytes of Go memory against the script's memory
+// limit until the top-level Lua thread is closed with [State.CloseTask]. A
 // negative n undoes an earlier call.
 func (t *Thread) ChargeTaskMemory(n int) {
 	t.chargeAllocation(max(n, 0))
 	t.task.retainedBytes += n
 }
 
-// A stringBuilder builds a string inside a Native, and counts its memory.
+// A stringBuilder builds the string result of a Lua library function and counts
+// the buffer against the script's memory limit.
 type stringBuilder struct {
 	t     *Thread
 	bytes []byte

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// This file has the methods with which a Native reads its arguments, returns
-// results and raises errors. Arguments are numbered from 1.
+// This file has the methods with which a NativeFunc reads its arguments,
+// returns results and raises errors. Arguments are numbered from 1.
 
-// Arg returns argument i of the running [Native], counted from 1. It returns
-// Lua's nil if there is no such argument.
+// Arg returns argument i, counted from 1, of the Go function that Lua is
+// calling. It returns Lua's nil if there is no such argument.
 func (t *Thread) Arg(i int) Value {
 	if i > t.argCount {
 		return Value{}
@@ -18,8 +18,9 @@ func (t *Thread) Arg(i int) Value {
 	return t.stack[t.base+i-1]
 }
 
-// Push pushes a result on the stack. A value on the stack also counts as
-// reachable, so a Native pushes a table before filling it.
+// Push pushes v onto the Lua stack as a result of the current Go function.
+// Memory accounting treats values on the stack as reachable, so callers push a
+// new table before they fill it.
 func (t *Thread) Push(v Value) {
 	if t.top >= len(t.stack) {
 		t.growStack(t.top + 1)
@@ -96,7 +97,8 @@ func (t *Thread) checkKind(i int, k Kind) Value {
 	return v
 }
 
-// toNumber is like [Value.Float], but charges steps for parsing a string.
+// toNumber converts v to a number like [Value.Float]. If v is a string, the
+// cost of parsing it counts against the script's limit on execution steps.
 func (t *Thread) toNumber(v Value) (float64, bool) {
 	if s := v.str(); s != nil {
 		t.SpendSteps(10 + len(s.text))
@@ -130,13 +132,14 @@ func (t *Thread) ArgError(i int, problem string) {
 // Raise raises v as an error.
 func (t *Thread) Raise(v Value) { panic(&Error{value: v}) }
 
-// Errorf raises an error from a Native, with the position of its caller.
+// Errorf raises a Lua error from a function implemented in Go. The message
+// includes the source position of the Lua code that called the function.
 func (t *Thread) Errorf(format string, args ...any) {
 	t.Raise(t.String(t.positionAt(1) + fmt.Sprintf(format, args...)))
 }
 
-// Unsupported is like Errorf, but marks the error as caused by a feature that
-// Envoy has and this interpreter lacks.
+// RaiseUnsupported is like Errorf, but marks the error as caused by a feature
+// that Envoy has and this interpreter lacks.
 func (t *Thread) RaiseUnsupported(format string, args ...any) {
 	panic(&Error{value: t.String(t.positionAt(1) + fmt.Sprintf(format, args...)), Unsupported: true})
 }
@@ -167,7 +170,7 @@ func (t *Thread) frameAt(level int) *frame {
 }
 
 // currentPos returns the source position of the frame's current instruction. It
-// returns nil if f is nil or belongs to a Native.
+// returns nil if f is nil or belongs to a NativeFunc.
 func (f *frame) currentPos() *sourcePos {
 	if f == nil || f.fn.proto == nil {
 		return nil

@@ -83,9 +83,11 @@ func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Va
 	t.enterCall(slot, len(args), results)
 }
 
-// lookupIndex looks up object[key], following __index tables. It returns either
-// the value and a nil handler, or the object to pass to an __index function and
-// that function.
+// lookupIndex evaluates object[key] as far as it can without calling a
+// function, following __index metamethods that are tables. If it finds the
+// value, it returns that value and a nil handler. If it reaches an __index
+// function, it returns the function as handler and the object to pass to it as
+// v.
 func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 	t.spendStepsForCompare(key)
 	operand := 0
@@ -125,7 +127,7 @@ func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
 }
 
 // index returns object[key], and calls an __index metamethod if necessary. It
-// is for use by a Native.
+// is for library functions implemented in Go.
 func (t *Thread) index(object, key Value) Value {
 	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
@@ -209,9 +211,10 @@ func (t *Thread) length(v Value, dst int) (done bool) {
 	return true
 }
 
-// compare compares two operands that are not both numbers. jumpIf is the result
-// for which the instruction's jump is taken. done is false if compare started a
-// metamethod call instead.
+// compare applies the comparison op to two operands that are not both numbers.
+// If that requires a metamethod, it starts the call and returns with done set
+// to false. The comparison instruction jumps when the result equals the last
+// argument.
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.str(), y.str(); a != nil && b != nil {
@@ -262,7 +265,7 @@ func (t *Thread) compareError(x, y Value) {
 }
 
 // less reports whether x < y, and calls an __lt metamethod if necessary. It is
-// for use by a Native.
+// for library functions implemented in Go.
 func (t *Thread) less(x, y Value) bool {
 	if x.isNumber() && y.isNumber() {
 		return x.float() < y.float()

@@ -342,8 +342,8 @@ func precedence(t token) int {
 	return 0
 }
 
-// parseOperation parses an expression whose operators have a higher precedence
-// than floor.
+// parseOperatorExpr parses an expression with operators. It stops at a binary
+// operator whose precedence is not higher than the argument floor.
 func (p *parser) parseOperatorExpr(floor int) *expr {
 	p.incDepth()
 	var e *expr

@@ -3,8 +3,9 @@ package vm
 import "strings"
 
 // A patternMatcher matches a Lua pattern against a string (Lua 5.1 manual,
-// section 5.4.1, plus %f and %g). Backtracking is charged as steps, so a
-// pattern that takes exponential time aborts the task.
+// section 5.4.1, plus %f and %g). Backtracking counts against the script's
+// limit on execution steps, so a pattern that takes exponential time aborts the
+// script.
 type patternMatcher struct {
 	t                    *Thread
 	text, pattern        string
@@ -214,7 +215,9 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 	return noMatch
 }
 
-// classEnd returns the end of the character, escape or set that starts at i.
+// classEnd returns the index just after the character class that starts at
+// index i of the pattern. A class is a single character, an escape such as %d,
+// or a set in brackets.
 func (p *patternMatcher) classEnd(i int) int {
 	switch p.pattern[i] {
 	case '%':
@@ -334,8 +337,8 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	return n
 }
 
-// chargeComparisons charges n character comparisons to the running task's step
-// limit. Two comparisons cost one step.
+// chargeComparisons counts n character comparisons against the running script's
+// limit on execution steps. Two comparisons cost one step.
 func (p *patternMatcher) chargeComparisons(n int) {
 	p.unchargedComparisons += n
 	p.t.SpendSteps(p.unchargedComparisons / 2)

@@ -247,8 +247,9 @@ func (g *programGenerator) writeLoop(depth int, header, end string, variables ..
 	g.inLoop = inLoop
 }
 
-// writeFunction writes a function that accepts any arguments, between the
-// strings before and after.
+// writeFunction generates a random Lua function that accepts any arguments. The
+// two string arguments are the source code to write in front of the function
+// and after it.
 func (g *programGenerator) writeFunction(depth int, before, after string) {
 	inLoop, variadic := g.inLoop, g.variadic
 	g.inLoop, g.variadic = false, g.IntN(2) == 0

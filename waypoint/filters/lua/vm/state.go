@@ -15,8 +15,8 @@ var (
 	ErrInternal     = errors.New("internal error in the Lua interpreter")
 )
 
-// An Error is an error that a script raised or caused, or the reason why its
-// task was aborted.
+// An Error is a Lua error that a script raised or caused, or the reason why the
+// interpreter aborted the script.
 type Error struct {
 	// AbortReason is the argument of Abort, or nil for an error that scripts
 	// can catch.
@@ -51,7 +51,7 @@ func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 //
 // A State is not safe for concurrent use. Callers hold its lock while they use
 // the state or any of its values. Tasks interleave only where one of them
-// yields or calls [Thread.Wait].
+// yields or calls [Thread.RunUnlocked].
 type State struct {
 	sync.Mutex
 	memoryAccount
@@ -97,36 +97,41 @@ func New(budget Budget) *State {
 // Globals returns the table of global variables.
 func (s *State) Globals() *Table { return s.globals }
 
-// Close releases the state's reservation. All its tasks must be closed.
+// Close returns all memory that the Lua state has reserved to its [Budget]. All
+// threads created with [State.NewTask] must already be closed.
 func (s *State) Close() { s.setReservation(0) }
 
 // bytesPerStep is the number of bytes that can be copied or compared in about
 // the time of one instruction.
 const bytesPerStep = 32
 
-// SpendSteps charges n steps to the running task, and aborts the task if it has
-// no steps left.
+// SpendSteps counts n execution steps against the running script's step limit,
+// which bounds its CPU time. It aborts the script if the limit is exceeded.
 func (s *State) SpendSteps(n int) {
 	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
 		Abort(ErrStepLimit)
 	}
 }
 
-// SpendStepsForBytes charges the steps for copying or comparing n bytes.
+// SpendStepsForBytes counts the cost of copying or comparing n bytes against
+// the running script's limit on execution steps.
 func (s *State) SpendStepsForBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
-// spendOnCompare charges the steps for comparing v with another value.
+// spendStepsForCompare counts the cost of comparing v with another value
+// against the running script's limit on execution steps.
 func (s *State) spendStepsForCompare(v Value) {
 	if o := v.str(); o != nil {
 		s.SpendStepsForBytes(len(o.text))
 	}
 }
 
-// GrantSteps lets the running task spend n more steps.
+// GrantSteps raises the running script's limit on execution steps by n.
 func (s *State) GrantSteps(n int) { s.remainingSteps += n }
 
-// NewTask returns a thread on which the host can run a function. host is
-// available to natives through [Thread.Host]. The caller must close the task.
+// NewTask returns a new task, which is a top-level Lua thread on which Go code
+// can run a Lua function. The argument is an arbitrary value that library
+// functions can retrieve with [Thread.HostData]. The caller must close the
+// task.
 func (s *State) NewTask(host any) *Thread {
 	t := s.spareTask
 	if s.spareTask = nil; t == nil {
@@ -141,16 +146,19 @@ func (s *State) NewTask(host any) *Thread {
 	return t
 }
 
-// Host returns the argument of NewTask for the task that t is running in.
+// HostData returns the value that was passed to [State.NewTask] when t, or the
+// top-level thread that resumed the coroutine t, was created.
 func (t *Thread) HostData() any { return t.task.hostData }
 
-// IsTask reports whether t is a task rather than a coroutine of the script.
+// IsTask reports whether t is a top-level thread created by [State.NewTask]
+// rather than a coroutine created by the script.
 func (t *Thread) IsTask() bool { return t.task == t }
 
-// Resume starts a task or continues it after a yield, and lets it spend the
-// given number of steps. On the first call, push must push the function and its
-// arguments. On later calls, it must push the results of the yield. Resume
-// reports whether the task has yielded. A non-nil error is always an [*Error].
+// Resume starts the top-level Lua thread t or continues it after a yield, and
+// lets it run for the given number of execution steps. The callback pushes
+// values onto the stack: the function and its arguments on the first call, and
+// the results of the yield on later calls. Resume reports whether the thread
+// has yielded. A non-nil error is always an [*Error].
 func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
 	s.remainingSteps, s.goStackDepth = steps, 0
@@ -166,8 +174,8 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	return t.status == statusSuspended, nil
 }
 
-// Wait unlocks the state while f runs, so that other tasks can use it. f must
-// not use the state or its values.
+// RunUnlocked unlocks the state while f runs, so that other tasks can use it. f
+// must not use the state or its values.
 func (t *Thread) RunUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A Library is a set of [Native] functions, keyed by name.
+// A Library is a set of [NativeFunc] functions, keyed by name.
 type Library map[string]NativeFunc
 
 // register adds the functions of a library to a table.

@@ -15,8 +15,8 @@ type Table struct {
 	// entries keeps the key of a removed value until the next rehash, so that a
 	// traversal can continue from it.
 	entries []tableEntry
-	// index is an open-addressing hash table whose elements are positions in
-	// entries, plus one. It is nil if entries is short enough for a linear
+	// hashIndex is an open-addressing hash table whose elements are positions
+	// in entries, plus one. It is nil if entries is short enough for a linear
 	// search.
 	hashIndex       []int32
 	meta            *Table
@@ -67,7 +67,7 @@ func hashOf(key Value) uint32 {
 	return uint32(maphash.Comparable(hashSeed, key.n^uint64(uintptr(key.p))))
 }
 
-// find returns the position of key in entries, or -1.
+// findEntry returns the position of key in entries, or -1.
 func (t *Table) findEntry(key Value, hash uint32) int {
 	if t.hashIndex == nil {
 		for i := range t.entries {
@@ -190,8 +190,9 @@ func (s *State) Set(t *Table, key, v Value) {
 	}
 }
 
-// setItem sets element i of a table that is being constructed. Preceding nils
-// stay in the array, so that #{1, nil, 3} is 3 as in LuaJIT.
+// setConstructorItem sets array element i of a table while a Lua table
+// constructor is evaluated. Preceding nils stay in the array, so that #{1, nil,
+// 3} is 3 as in LuaJIT.
 func (s *State) setConstructorItem(t *Table, i int, v Value) {
 	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
@@ -199,7 +200,9 @@ func (s *State) setConstructorItem(t *Table, i int, v Value) {
 	s.Set(t, Int(i), v)
 }
 
-// setItems is setItem for consecutive elements, starting with element first.
+// setConstructorItems stores values as consecutive array elements of t while a
+// Lua table constructor is evaluated. The argument first is the index of the
+// first element.
 func (s *State) setConstructorItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
@@ -219,8 +222,9 @@ func (t *Table) trimArray() {
 	t.array = t.array[:n]
 }
 
-// removeKey removes a numeric key from t.entries, without leaving the key
-// behind for traversals, and returns its value.
+// removeKey deletes a numeric key from the hash part of the table and returns
+// its value. Unlike assigning nil, it does not keep the key for traversals that
+// are in progress.
 func (t *Table) removeKey(key Value) Value {
 	i := t.findEntry(key, hashOf(key))
 	if i < 0 {
@@ -232,9 +236,10 @@ func (t *Table) removeKey(key Value) Value {
 	return v
 }
 
-// moveToArray moves the consecutive integer keys that follow the array from
-// t.entries into the array. It counts the memory last, because an abort must
-// leave the table consistent.
+// moveToArray moves entries from the hash part of t to its array part, for as
+// long as their integer keys continue the array. It checks the memory limit
+// last, because exceeding the limit aborts the script and must leave the table
+// consistent.
 func (s *State) moveToArray(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {

@@ -167,8 +167,9 @@ type shortLuaString struct {
 	bytes [16]byte
 }
 
-// String returns a Lua string with a copy of text. The copy ensures that a
-// substring does not keep a larger, uncounted string alive.
+// String returns a Lua string with a copy of text. Without the copy, a
+// substring could keep a larger Go string alive that the script's memory limit
+// does not account for.
 func (s *State) String(text string) Value {
 	switch {
 	case len(text) == 1:
@@ -195,28 +196,29 @@ func (s *State) shortString(text string) *luaString {
 	return &o.luaString
 }
 
-// allocBytes returns counted memory for a string of n bytes.
+// allocBytes allocates a buffer for a string of n bytes and counts it against
+// the script's memory limit.
 func (s *State) allocBytes(n int) []byte {
 	s.chargeAllocation(stringSize + n)
 	s.SpendStepsForBytes(n)
 	return make([]byte, n)
 }
 
-// adoptString turns b into a Lua string without copying it. The memory of b
-// must already be counted, and its first len(b) bytes must not change
-// afterwards.
+// adoptString turns b into a Lua string without copying it. The caller must
+// already have counted b against the script's memory limit, and must not change
+// its first len(b) bytes afterwards.
 func adoptString(b []byte) Value { return (&luaString{text: unsafeString(b), size: cap(b)}).value() }
 
 // unsafeString returns b as a string without copying it.
 func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// A Native is a Lua function written in Go. It reads its arguments from t,
+// A NativeFunc is a Lua function written in Go. It reads its arguments from t,
 // pushes its results and returns their number.
 type NativeFunc func(t *Thread) int
 
-// A function is a Lua closure or a Native.
+// A function is a Lua closure or a NativeFunc.
 type function struct {
-	proto    *funcProto // nil for a Native
+	proto    *funcProto // nil for a NativeFunc
 	native   NativeFunc
 	upvalues []*upvalueCell
 	env      *Table
@@ -229,9 +231,9 @@ type upvalueCell struct {
 	gcMark uint32
 }
 
-// Function returns f as a Lua function. If f is a Go closure that refers to Lua
-// values, the caller must pass those values as the keep arguments, so that
-// their memory stays counted.
+// NewFunction wraps the Go function f as a Lua function. If f is a closure that
+// refers to Lua values, the caller must list them as additional arguments, so
+// that they keep counting against the script's memory limit.
 func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
 	s.chargeAllocation(functionSize + nativeSize + len(keep)*(8+cellSize))
 	fn := &function{native: f, env: s.globals}
@@ -241,7 +243,7 @@ func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
 	return fn.value()
 }
 
-// A Userdata is a Lua object that wraps a value of the host.
+// A Userdata is a Lua object that wraps an arbitrary Go value.
 type Userdata struct {
 	Data any
 	Meta *Table

@@ -39,8 +39,8 @@ func unpack(b []byte, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// tarOverhead is the allowance, in bytes, for the tar headers and the other
-// small files in a layer.
+// tarOverhead is the number of bytes by which an image layer may exceed the
+// module size limit, to leave space for tar headers and other small files.
 const tarOverhead = 1 << 20
 
 // extractFromLayer returns the file plugin.wasm from an image layer, which is a

@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// rewriteCode returns the code section with a fuel check added to each function
-// and loop, and with the refuel function appended.
+// rewriteCode returns the module's code section with CPU metering added. Each
+// function and loop gets a check of the remaining CPU budget (fuel), and a
+// function that refills the fuel counter is appended.
 func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	n := r.readU32()
 	if r.err == nil && uint64(n) != uint64(len(m.funcTypes)) {
@@ -125,8 +126,8 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
-// trapIf returns code that pops a condition and, if the condition is true, sets
-// [FuelSlicesGlobal] to reason and traps.
+// conditionalTrapCode returns code that pops a condition and, if the condition
+// is true, sets [FuelSlicesGlobal] to reason and traps.
 func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.fuelGlobalIndex())+1), opUnreachable, opEnd)
@@ -147,9 +148,9 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	)...)
 }
 
-// emitBulkFuelCharge emits code that charges one round of fuel for every 64
-// bytes that the next instruction writes. The length is on top of the operand
-// stack, and stays there.
+// emitBulkFuelCharge emits code that charges the following bulk memory or table
+// instruction to the CPU budget. Every 64 bytes written cost as much as one
+// loop iteration. The length is on top of the operand stack, and stays there.
 func (f *funcRewriter) emitBulkFuelCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(

@@ -9,7 +9,7 @@
 // Instead, a module is rewritten before it is compiled. Each loop iteration and
 // each function call is one round, and decrements a fuel counter. When the fuel
 // runs out, the code briefly returns to Go and starts a new slice of
-// [RoundsPerSlice] rounds. It traps when it has used as many slices as the
+// [IterationsPerSlice] rounds. It traps when it has used as many slices as the
 // global [FuelSlicesGlobal] allows.
 package meter
 
@@ -22,8 +22,9 @@ import (
 )
 
 // FuelSlicesGlobal is the name of an i32 global that [Instrument] exports. The
-// global holds the module's remaining CPU budget, in slices of [RoundsPerSlice]
-// loop iterations and function calls. The host sets it before each call.
+// global holds the module's remaining CPU budget, in slices of
+// [IterationsPerSlice] loop iterations and function calls. The host sets it
+// before each call.
 const FuelSlicesGlobal = "gowaypoint.slices"
 
 // StackSizeGlobal is the name of an i32 global that [Instrument] exports. It
@@ -54,9 +55,9 @@ const (
 	maxTableGrowth = 1 << 16
 )
 
-// RoundsPerSlice is the number of loop iterations and function calls in one
-// slice. A slice takes a fraction of a millisecond, which is the longest that
-// other goroutines may wait for the CPU.
+// IterationsPerSlice is the number of loop iterations and function calls that a
+// module may execute in one CPU time slice. A slice takes a fraction of a
+// millisecond, which is the longest that other goroutines may wait for the CPU.
 const IterationsPerSlice = 100_000
 
 // These are the IDs of a module's sections. Sections appear in the order of
@@ -114,21 +115,22 @@ type moduleInfo struct {
 	tableClamped []bool
 }
 
-// fuelGlobalIndex returns the index of the fuel counter. The next two globals
-// are FuelSlicesGlobal and StackSizeGlobal.
+// fuelGlobalIndex returns the index of the added Wasm global that counts the
+// loop iterations and calls left in the current CPU time slice. The next two
+// globals are FuelSlicesGlobal and StackSizeGlobal.
 func (m *moduleInfo) fuelGlobalIndex() uint32 { return m.importedGlobalCount + m.definedGlobalCount }
 
-// refuelFuncIndex returns the index of the added function that is called when
-// the fuel runs out.
+// refuelFuncIndex returns the index of the added Wasm function that runs
+// whenever the module has used up a CPU time slice.
 func (m *moduleInfo) refuelFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.funcTypes))
 } // the function count fits in 32 bits
 
-// Instrument returns a copy of the module wasm with the fuel, stack and table
-// limits added. Custom sections, such as debug names, are omitted. It runs in
-// time proportional to the module's length. It returns an error that names the
-// feature if the module uses threads, exceptions or tail calls, which are not
-// supported.
+// Instrument returns a copy of the given Wasm module with added code that
+// limits its CPU time, stack size and table sizes. Custom sections, such as
+// debug names, are omitted. It runs in time proportional to the module's
+// length. It returns an error that names the feature if the module uses
+// threads, exceptions or tail calls, which are not supported.
 func Instrument(wasm []byte) ([]byte, error) {
 	if !bytes.HasPrefix(wasm, []byte("\x00asm")) {
 		return nil, errors.New("not a WebAssembly module")

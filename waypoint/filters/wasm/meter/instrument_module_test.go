@@ -29,8 +29,8 @@ func buildModule(code ...byte) []byte {
 	)
 }
 
-// runModule calls f(x) in the module wasm, with a limit of the given number of
-// slices.
+// runModule instantiates the given Wasm module and calls its function f with
+// the argument x. The last argument is the CPU budget, in time slices.
 func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	t.Helper()
 	ctx := context.Background()
@@ -60,8 +60,9 @@ func mustInstrument(t testing.TB, wasm []byte) []byte {
 }
 
 // TestInstrumentedCodeStopsAtLimit verifies that an instrumented module
-// computes the same result, and traps when it has used up its slices in a loop,
-// in recursion or in bulk memory instructions.
+// computes the same result as the original. It also verifies that the module
+// traps when a loop, recursion or bulk memory instructions exhaust its CPU
+// budget.
 func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 	sum := buildModule(opLoop, blockTypeEmpty, // b += a; a -= 1; while a > 0
 		0x20, 1, 0x20, 0, 0x6a, 0x21, 1, 0x20, 0, 0x41, 1, 0x6b, 0x22, 0, 0x0d, 0, opEnd, 0x20, 1)
