@@ -54,7 +54,7 @@ type Cluster struct {
 }
 
 // Stats holds the cluster's counters for the /clusters and /stats endpoints.
-// Fields whose names end in InFlight are gauges, and the others are totals.
+// Fields whose names end in Active are gauges, and the others are totals.
 type Stats struct {
 	RequestsTotal         atomic.Uint64
 	RequestsActive        atomic.Int64
