@@ -15,8 +15,10 @@ import (
 	"time"
 )
 
-// A mutantTestBinary is a package's test binary that contains all mutations,
-// each of which can be enabled at run time. It runs only the short tests.
+// A mutantTestBinary is a package's test binary that contains mutations, each
+// of which can be enabled at run time. It omits a mutation whose run-time
+// switch would not compile, as in the length of an array. It runs only the
+// short tests.
 type mutantTestBinary struct {
 	*sourcePackage
 	binary           string

@@ -248,9 +248,9 @@ type AddressDetector struct {
 }
 
 // A Filter is an HTTP filter together with the optional interfaces that it
-// implements. The type assertions for these interfaces run once at compile time
-// instead of for each request. Responder and Finisher are nil if the filter
-// does not implement them.
+// implements. The type assertions for these interfaces run once, in
+// [NewFilter], instead of for each request. Responder and Finisher are nil if
+// the filter does not implement them.
 type Filter struct {
 	filter.HTTP
 	Responder filter.Responder

@@ -17,9 +17,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// startRelay starts a proxy that forwards every HTTP/2 stream to an echo server
-// without copying the body. It returns a client connection to the proxy and the
-// proxy's memory budget.
+// startRelay starts a proxy that forwards every HTTP/2 stream to an echo
+// server. The proxy forwards the body mostly as zero-copy blocks, and
+// occasionally copies it with Read. startRelay returns a client connection to
+// the proxy and the proxy's memory budget.
 func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)

@@ -37,7 +37,8 @@ func (list sessionReporters) shortestInterval() time.Duration {
 }
 
 // notifyReporters passes the session's current telemetry to each of the given
-// filters, which turn it into metrics.
+// filters. For example, the stats filter updates the TCP metrics, and the
+// connection limit filter stops counting a session that has closed.
 func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) {
 	if len(list) == 0 {
 		return

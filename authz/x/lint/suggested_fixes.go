@@ -295,7 +295,9 @@ func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1
 
 // isolateValue returns a copy of the policy spec s that is reduced to the value
 // at the given field path. Each list on that path keeps only the entry that
-// leads to the value. The second result is the value's field path in the copy.
+// leads to the value. The exception is "when", which keeps all its conditions
+// because all of them must match. The second result is the value's field path
+// in the copy.
 func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
 	m := out.ProtoReflect()
