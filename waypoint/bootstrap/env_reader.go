@@ -75,8 +75,8 @@ func (e envReader) varsWithPrefix(prefix string) map[string]string {
 
 // unsupportedEnvVars lists the environment variables that Istio's agent reads
 // and gowaypoint does not. If such a variable is set, it is reported as
-// unsupported, unless it has the one value (the field harmless) that makes no
-// difference.
+// unsupported, unless its value makes no difference. Each entry lists that
+// value.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

@@ -53,9 +53,9 @@ func headerOption(name, value string) jsonObject {
 }
 
 // httpBootstrap returns Envoy's configuration except for the policy sets, which
-// Envoy reads from the file routes. dir holds the certificates and the Unix
-// socket. The other listeners of pair.EnvoyListeners bind ephemeral ports on
-// all IPv4 and IPv6 addresses.
+// Envoy reads from the file named by routes. dir holds the certificates and the
+// Unix socket. The other listeners of pair.EnvoyListeners bind ephemeral ports
+// on all IPv4 and IPv6 addresses.
 func httpBootstrap(routes, dir string) ([]byte, error) {
 	var listeners jsonList
 	for i := range pair.EnvoyListeners {

@@ -12,9 +12,9 @@ import (
 )
 
 // detachedCallbacks implements [filter.Callbacks] for a script that runs while
-// a body streams. Such a script may not be on the request's goroutine, so it
-// works on a copy of the [filter.Exchange] that uses these callbacks. They
-// provide only the route and the trace headers.
+// a body streams. Such a script might run outside the request's goroutine, so
+// it gets a copy of the [filter.Exchange]. The copy's callbacks provide only
+// the route and the trace headers.
 type detachedCallbacks struct {
 	filter.Callbacks
 	route        any
