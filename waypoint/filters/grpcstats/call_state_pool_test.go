@@ -31,7 +31,7 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	c.messages.Generation.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.request, &c.response} {
 		// With prefixLen 0, stale bytes are unused.
-		if dirty := DirtyFields(direction, "begun", "head"); len(dirty) > 0 {
+		if dirty := DirtyFields(direction, "startedFrames", "framePrefix"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}
